@@ -108,8 +108,8 @@ fn malformed(key: &PublicKey, good: &[u8]) -> Vec<Row> {
             "request body",
         ),
         row(
-            "unknown version",
-            raw::post(&format!("{path}?version=9"), &quoted(good)),
+            "a version that is no number",
+            raw::post(&format!("{path}?version=new"), &quoted(good)),
             400,
             "version",
         ),

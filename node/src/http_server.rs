@@ -1,6 +1,7 @@
 //! An HTTP/1 server with limits and a graceful shutdown. The signer API and the health routes use it on
 //! separate ports, so that overload of one does not affect the other (R43).
 
+mod chunks;
 mod connections;
 mod parse_errors;
 pub mod tls;
@@ -27,6 +28,8 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
+pub use self::chunks::Announced;
+use self::chunks::Chunks;
 use self::connections::{Connections, Place};
 use self::parse_errors::ParseErrors;
 use crate::config::Limits;
@@ -133,9 +136,13 @@ impl Connection {
         H: Handler,
     {
         let place = &self.place;
+        let (reader, writer) = tokio::io::split(stream);
+        let (reader, announced) = Chunks::new(reader);
+        let stream = tokio::io::join(reader, writer);
         let service = service_fn(move |mut request: Request<Incoming>| {
             // For the log and the status.
             request.extensions_mut().insert(peer);
+            request.extensions_mut().insert(announced.clone());
             let response = Arc::clone(&handler).handle(request);
             async move { Ok::<_, Infallible>(place.during(response).await) }
         });

@@ -3,13 +3,19 @@
 //!
 //! **Invariant:** no error repeats the content, because it may be a secret.
 
+mod errors;
+
 use std::env;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use tezos::typed::{is_hidden, trim};
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use tezos::typed::trim;
 use zeroize::Zeroizing;
+
+pub use errors::{odd_character, starts_secret_key, visible, with_advice, without_secrets};
 
 /// The maximum size of a configuration file, a certificate and other files that people write.
 pub const WRITTEN_BYTES_MAX: usize = 1024 * 1024;
@@ -145,12 +151,31 @@ pub fn path(typed: &str) -> Result<PathBuf, String> {
             "{name} has a meaning only in a shell, which did not replace it; write its value"
         ));
     }
-    let Some(below) = text.strip_prefix("~/") else {
+    let Some(rest) = text.strip_prefix('~') else {
         return Ok(text.into());
     };
-    let home = env::var_os("HOME").filter(|home| !home.is_empty());
-    let home = home.ok_or("there is no home directory for ~; write the full path")?;
-    Ok(Path::new(&home).join(below))
+    let (user, below) = rest.split_once('/').unwrap_or((rest, ""));
+    let home = home(user).filter(|home| home.is_absolute());
+    let home = home.ok_or_else(|| format!("~{user} has no home directory; write the full path"))?;
+    Ok(home.join(below.trim_start_matches('/')))
+}
+
+/// Returns the home directory of a user, or without a name that of this process.
+fn home(user: &str) -> Option<PathBuf> {
+    if user.is_empty() {
+        return env::home_dir();
+    }
+    let entry = Command::new("getent").args(["passwd", "--", user]).output();
+    let entry = String::from_utf8(entry.ok()?.stdout).ok()?;
+    entry.split(':').nth(5).map(PathBuf::from)
+}
+
+/// Returns the parser for an argument that is a path. A file may really have `$` in its name.
+pub fn path_argument() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|typed| match typed.to_str().map(path) {
+        Some(meant) if meant.is_ok() || !typed.exists() => meant,
+        Some(_) | None => Ok(typed),
+    })
 }
 
 /// Returns the first variable of a shell in a text, such as `$HOME`.
@@ -160,15 +185,6 @@ fn variable(text: &str) -> Option<String> {
     let mut after = text.split('$').skip(1);
     let name = after.find(|after| after.starts_with(is_start))?;
     Some(format!("${}", name.split(is_other).next()?))
-}
-
-/// Returns a text with the code of each character that no editor shows, to print it.
-pub fn visible(text: &str) -> String {
-    let show = |c: char| match is_hidden(c) && c != '\n' {
-        true => c.escape_unicode().to_string(),
-        false => c.to_string(),
-    };
-    text.chars().map(show).collect()
 }
 
 #[cfg(test)]

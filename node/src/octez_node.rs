@@ -146,7 +146,7 @@ impl OctezNode {
                 |url| url.origin().ascii_serialization(),
             );
             return Err(ExitError::failed(format!(
-                "{node} only redirects to another address; use {other}"
+                "{node} only redirects to another address, so use {other}"
             )));
         }
         let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);

@@ -25,7 +25,11 @@ impl Problems {
     /// it has never worked.
     pub fn set_source(&self, setting: &'static str, error: Option<String>) {
         let text = error.map(|error| {
-            format!("the setting {setting} has no effect now: {error}; correct it in node.toml, or start what it names")
+            let advice = match error.contains("; ") {
+                true => "",
+                false => "; correct it in node.toml, or start what it names",
+            };
+            format!("the setting {setting} has no effect now: {error}{advice}")
         });
         if !self.set(setting, text.clone())
             && let Some(text) = text

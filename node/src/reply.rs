@@ -53,6 +53,8 @@ pub struct Known<'a> {
     pub enrolled: Option<&'a EnrolledKey>,
     /// Its client.
     pub client: ClientAddress,
+    /// Whether it asks for a proof of possession.
+    pub proves: bool,
 }
 
 impl Reply {
@@ -73,7 +75,7 @@ impl Reply {
             Self::Failed(failed) => failed.describe(),
         };
         let mut response = trace(status, &text);
-        if status == StatusCode::SERVICE_UNAVAILABLE {
+        if matches!(self, Self::Failed(Failed::Overloaded(_))) {
             let headers = response.headers_mut();
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }

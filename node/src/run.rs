@@ -151,6 +151,7 @@ async fn run(
         metrics.register_one("audit_lines_lost", help, audit.lost());
     }
     let problems = Problems::default();
+    problems.set_source("log.level", config.log.level.clone().err());
     let monitor = Monitor::start(Facts::source(&cluster), &config.times);
     let admin = Arc::new(Admin {
         cluster: cluster.clone(),

@@ -60,7 +60,7 @@ pub fn init(log: Log) -> Result<WorkerGuard, TryInitError> {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
-    let level = with_quiet_openraft(log.level);
+    let level = with_quiet_openraft(log.targets());
     let wanted_level = level.clone();
     let is_wanted = filter_fn(move |line| !is_about_one_message(line, &wanted_level));
     // Without a hint, every line at level `trace` would reach the filter.

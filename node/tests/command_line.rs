@@ -292,3 +292,68 @@ fn a_data_dir_is_locked_by_one_process_r40() {
     again.wait().unwrap();
     assert_eq!(test_dir.code(&["status"]), Some(1));
 }
+
+#[test]
+fn a_secret_in_the_wrong_place_is_not_printed_r32() {
+    let dir = TestDir::new();
+    let secret = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
+    let secret = secret.trim_start_matches("unencrypted:");
+    let hidden = |words: &[&str]| {
+        let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+            .args(words)
+            .output()
+            .unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(!output.status.success(), "{words:?}");
+        assert!(!said.contains(secret) && !said.contains(PASSWORD), "{said}");
+    };
+    hidden(&["key", "import", secret]);
+    hidden(&["key", "enroll", secret]);
+    for text in [
+        PASSWORD.to_owned(),
+        format!("\"{PASSWORD}\""),
+        format!("[\"{PASSWORD}\", 1]"),
+        format!("keystore = \"{PASSWORD}\""),
+        format!("[[key]]\npublic_key = \"{secret}\""),
+        format!("[[key]]\nrole = \"unencrypted:{secret}\""),
+    ] {
+        let file = dir.file("wrong", &text);
+        let file = file.to_str().unwrap();
+        hidden(&["key", "apply", file]);
+        hidden(&["config", "check", "--config", file]);
+        hidden(&["cluster", "recover", "--watermarks", file]);
+        hidden(&["key", "enroll", "--authorized-keys-file", file]);
+    }
+}
+
+#[test]
+fn a_pasted_key_may_have_several_lines() {
+    let dir = TestDir::new();
+    assert_eq!(dir.code(&["init"]), Some(0));
+    let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+    let (key, text) = (secret.public_key(), secret.reveal().to_string());
+    let encrypted = secret.encrypt(b"typed").unwrap();
+    for typed in [
+        format!("Hash: tz1\nPublic Key: {key}\nSecret Key: {encrypted}\ntyped\n"),
+        format!("{}\n{}\n", &text[..40], &text[40..]),
+        format!(
+            "[ {{ \"name\": \"a\", \"value\": \"ledger://a\" }},\n{{ \"name\": \"b\",\n\"value\": \"{text}\" }} ]\nb\n"
+        ),
+    ] {
+        // `script` gives the command a terminal.
+        let output = Command::new("timeout")
+            .args([
+                "60",
+                "script",
+                "-qec",
+                "\"$QUORATE\" -c node.toml key import",
+                "/dev/null",
+            ])
+            .env("QUORATE", env!("CARGO_BIN_EXE_quorate"))
+            .current_dir(dir.dir.path())
+            .stdin(File::open(dir.file("typed", &typed)).unwrap())
+            .output();
+        let said = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert!(said.contains(&key.hash().to_string()), "{said}");
+    }
+}

@@ -178,18 +178,13 @@ fn check_possession(state: &State, request: &ProveRequest) -> Result<PolicyDecis
     }))
 }
 
+/// Checks that the client knows how a tz4 key signs. The signatures of other keys never change.
 fn check_version(key: &EnrolledKey, version: Option<u8>) -> Result<(), Refusal> {
-    let Some(version) = version else {
-        return Ok(());
-    };
-    let least = match key.public_key.curve() {
-        Curve::Bls12_381 => VERSION_POP_MIN,
-        Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => 0,
-    };
-    if (least..=VERSION_MAX).contains(&version) {
-        Ok(())
-    } else {
-        Err(Refusal::VersionNotSupported { version })
+    let is_bls = key.public_key.curve() == Curve::Bls12_381;
+    let known = VERSION_POP_MIN..=VERSION_MAX;
+    match version.filter(|version| is_bls && !known.contains(version)) {
+        Some(version) => Err(Refusal::VersionNotSupported { version }),
+        None => Ok(()),
     }
 }
 
@@ -238,7 +233,8 @@ fn check_authentication(
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
     let signed_by = |client: &PublicKey| {
         Signature::parse(client.curve(), text)
-            .is_ok_and(|signature| client.verify(signed, &signature).is_ok())
+            // Octez makes P-256 signatures with a high s. This one is never released, so both forms will do.
+            .is_ok_and(|signature| client.verify(signed, &signature.normalized()).is_ok())
     };
     if key.authorized_keys.iter().any(signed_by) {
         Ok(())

@@ -38,7 +38,10 @@ impl FromStr for ChainId {
             return Ok(Self::MAINNET);
         }
         let what = Self::WHAT;
-        let problem = "does not start with Net";
+        let problem = "does not start with Net; write mainnet, or the result of `octez-client rpc get /chains/main/chain_id`";
+        if !trim(text).starts_with("Net") {
+            return Err(ParseError::Form { what, problem });
+        }
         let decoded = base58::decode(what, text)?;
         let bytes = decoded.strip_prefix(PREFIX);
         Self::from_binary(bytes.ok_or(ParseError::Form { what, problem })?)

@@ -22,6 +22,8 @@ use crate::peers::peer_table::PeerState;
 const SHOWN: Duration = Duration::from_secs(24 * 3600);
 /// How many of them are shown. With many keys, they would hide the rest.
 const SHOWN_MAX: usize = 10;
+/// How long after its last signature a key counts as active on a chain.
+const ACTIVE_S: u64 = 3600;
 
 /// Reports this node, and all nodes as seen from it.
 pub fn status(admin: &Admin) -> Status {
@@ -67,6 +69,7 @@ pub fn status(admin: &Admin) -> Status {
 pub(super) fn keys(admin: &Admin) -> KeyReports {
     let loaded = admin.keyring.public_keys().into_iter();
     let loaded: BTreeMap<_, _> = loaded.map(|key| (key.hash(), key)).collect();
+    let now_s = clocks::leader_clock(&admin.cluster.view().borrow()).as_secs();
     let state = admin.cluster.replica().map(|replica| replica.state());
     let enrolled = state.iter().flat_map(|state| &state.keys);
     let mut keys = loaded.clone();
@@ -74,7 +77,15 @@ pub(super) fn keys(admin: &Admin) -> KeyReports {
     let reports = keys.into_iter().map(|(public_key_hash, public_key)| {
         let enrolled = state.as_ref();
         let enrolled = enrolled.and_then(|state| state.keys.get(&public_key_hash));
+        let watermarks = enrolled.into_iter().flat_map(|key| &key.watermarks);
+        let active = watermarks.filter_map(|((chain, kind), watermark)| {
+            let at_s = state.as_ref()?.granted_at_s(public_key_hash, *chain, *kind);
+            // After a restart, only the time for the limit of levels is left.
+            let at_s = at_s.or_else(|| watermark.granted().0.map(|_| watermark.raised_at_s))?;
+            (now_s.saturating_sub(at_s) < ACTIVE_S).then_some(*chain)
+        });
         KeyReport {
+            active_chains: active.collect(),
             public_key_hash,
             public_key,
             loaded: loaded.contains_key(&public_key_hash),

@@ -60,6 +60,9 @@ pub struct KeyReport {
     pub public_key: PublicKey,
     /// Whether this node has the secret key.
     pub loaded: bool,
+    /// The chains on which it has signed in the last hour.
+    #[serde(default)]
+    pub active_chains: BTreeSet<ChainId>,
     /// The policy; `None` if the key is not enrolled.
     pub enrolled: Option<KeyPolicyReport>,
 }

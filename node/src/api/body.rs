@@ -9,8 +9,9 @@ use tokio::time::timeout;
 
 use super::error::RequestError;
 use crate::config::Limits;
+use crate::http_server::Announced;
 
-/// Reads the whole body. One that is too large by its headers is not read.
+/// Reads the whole body. One that is too large by its headers or the size of a chunk is not read.
 pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Bytes, RequestError> {
     let bytes_max = limits.body_bytes_max;
     let announced = usize::try_from(request.body().size_hint().lower()).unwrap_or(usize::MAX);
@@ -18,10 +19,15 @@ pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Byte
         discard(request, limits);
         return Err(RequestError::TooLarge(bytes_max));
     }
+    let chunks = request.extensions().get::<Announced>().cloned();
     let mut body = request.into_body();
-    let read = timeout(limits.body_time, collect(&mut body, bytes_max))
-        .await
-        .unwrap_or(Err(RequestError::Slow(limits.body_time)));
+    let read = tokio::select! {
+        biased;
+        read = timeout(limits.body_time, collect(&mut body, bytes_max)) => {
+            read.unwrap_or(Err(RequestError::Slow(limits.body_time)))
+        }
+        Some(_) = async { chunks?.above(bytes_max).await } => Err(RequestError::TooLarge(bytes_max)),
+    };
     if let Err(RequestError::TooLarge(_)) = read {
         drain(body, limits);
     }

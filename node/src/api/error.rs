@@ -51,6 +51,12 @@ pub(crate) enum RequestError {
         /// The setting that enables it.
         setting: &'static str,
     },
+    /// 403: `octez-client sign bytes 0x03`. For a 400, octez would print that it has a bug.
+    #[error(
+        "the connection to Quorate works, and the key is enrolled. These test bytes are no operation, so they \
+         get no signature; to test signing, run `octez-client sign message test for ALIAS`"
+    )]
+    TestMessage,
     /// 413: the body is larger than this limit, in bytes.
     #[error(
         "the request body is longer than {0} bytes; send one message to sign, or raise \
@@ -77,7 +83,7 @@ impl RequestError {
             Self::ContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             Self::Malformed(_) | Self::Broken(_) => StatusCode::BAD_REQUEST,
-            Self::Off { .. } => StatusCode::FORBIDDEN,
+            Self::Off { .. } | Self::TestMessage => StatusCode::FORBIDDEN,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Slow(_) => StatusCode::REQUEST_TIMEOUT,
         };

@@ -11,4 +11,4 @@ mod service;
 #[cfg(test)]
 mod tests;
 
-pub use service::{SERVER_NAME, SignerService};
+pub use service::SignerService;

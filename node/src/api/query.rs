@@ -8,7 +8,7 @@ use form_urlencoded::parse;
 pub(crate) struct Query {
     /// `authentication=`, a signature in base58check.
     pub(crate) authentication: Option<String>,
-    /// `version=`, 0 to 3: the signature version that the client supports. It matters for tz4 only.
+    /// `version=`: the signature version that the client supports. It matters for tz4 only.
     pub(crate) version: Option<u8>,
     /// `bls_pk=`, the public key to prove instead of that of the key.
     pub(crate) bls_pk: Option<String>,
@@ -52,9 +52,11 @@ impl Query {
     }
 }
 
+/// Reads a version. Newer releases of Octez send higher numbers.
 fn version(text: &str) -> Result<u8, String> {
-    let found = (0..=3).find(|version: &u8| version.to_string() == text);
-    found.ok_or_else(|| format!("version {:?} is not one of 0, 1, 2 and 3", shortened(text)))
+    let number: Option<u64> = text.parse().ok();
+    let number = number.map(|number| u8::try_from(number).unwrap_or(u8::MAX));
+    number.ok_or_else(|| format!("version {:?} is not a number", shortened(text)))
 }
 
 /// Returns the start of a text, to keep the response short.
@@ -71,6 +73,10 @@ mod tests {
         let query = Query::read(Some("authentication=edsig%31&version=3"), Query::SIGN).unwrap();
         assert_eq!(query.authentication.as_deref(), Some("edsig1"));
         assert_eq!(query.version, Some(3));
+        for (text, version) in [("version=4", 4), ("version=1000", 255)] {
+            let query = Query::read(Some(text), Query::SIGN).unwrap();
+            assert_eq!(query.version, Some(version), "a later release of Octez");
+        }
         assert_eq!(Query::read(None, Query::NONE), Ok(Query::default()));
         assert_eq!(Query::read(Some(""), Query::SIGN), Ok(Query::default()));
     }
@@ -114,21 +120,7 @@ mod tests {
                 r#"parameter "authentication" is empty"#,
             ),
             ("version", Query::SIGN, r#"parameter "version" is empty"#),
-            (
-                "version=4",
-                Query::SIGN,
-                r#"version "4" is not one of 0, 1, 2 and 3"#,
-            ),
-            (
-                "version=03",
-                Query::SIGN,
-                r#"version "03" is not one of 0, 1, 2 and 3"#,
-            ),
-            (
-                "version=-1",
-                Query::SIGN,
-                r#"version "-1" is not one of 0, 1, 2 and 3"#,
-            ),
+            ("version=-1", Query::SIGN, r#"version "-1" is not a number"#),
         ] {
             let error = Query::read(Some(text), known).unwrap_err();
             assert_eq!(error, expected, "{text}");

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use hyper::body::Incoming;
-use hyper::header::{HeaderValue, SERVER};
 use hyper::{Method, Request, StatusCode};
 use raft_store::command::Refusal;
 use raft_store::policy::{ProveRequest, Requester};
@@ -28,8 +27,8 @@ use crate::reply::{self, Known, Refused, Reply};
 use crate::request::{SignRequest, SignerRequest};
 use crate::sign::{ClientAddress, SignPath};
 
-/// The header `Server` of every answer. `quorate key enroll` tells Quorate from an old signer by it.
-pub const SERVER_NAME: &str = "quorate";
+/// An operation starts with its magic byte and a branch. Guides test a signer with fewer bytes than that.
+const OPERATION_HEAD_BYTES: usize = 33;
 
 /// The signer API of one node.
 #[derive(Debug)]
@@ -52,9 +51,7 @@ impl SignerService {
     /// Handles a request.
     pub async fn respond(&self, request: Request<Body>) -> HttpResponse {
         let response = self.try_respond(request).await;
-        let mut response = response.unwrap_or_else(|error| error.http());
-        let name = HeaderValue::from_static(SERVER_NAME);
-        response.headers_mut().insert(SERVER, name);
+        let response = response.unwrap_or_else(|error| error.http());
         self.metrics.count_response(response.status().as_u16());
         response
     }
@@ -128,6 +125,10 @@ impl SignerService {
         let bytes = message::read(&body).map_err(|error| {
             RequestError::Malformed(format!("Failed to parse the request body: {error}"))
         })?;
+        let is_test = bytes.starts_with(&[0x03]) && bytes.len() <= OPERATION_HEAD_BYTES;
+        if is_test && self.path.replica().state().keys.contains_key(&key) {
+            return Err(RequestError::TestMessage);
+        }
         let signer_request = SignerRequest::Sign(SignRequest {
             key,
             bytes,
@@ -164,10 +165,15 @@ impl SignerService {
 
     async fn reply(&self, client: ClientAddress, request: SignerRequest) -> HttpResponse {
         let key = request.key();
+        let proves = matches!(request, SignerRequest::Prove(_));
         let reply = self.path.request_of(client, request).await;
         let state = self.path.replica().state();
         let enrolled = state.keys.get(&key);
-        reply.http_with(Known { enrolled, client })
+        reply.http_with(Known {
+            enrolled,
+            client,
+            proves,
+        })
     }
 
     fn authorized_only(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Sends the requests of octez, taquito and load balancers to a one-node cluster, as raw bytes.
 
 mod bad;
+mod sizes;
 mod wire;
 
 use std::net::SocketAddr;

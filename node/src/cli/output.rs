@@ -1,11 +1,13 @@
 //! Prints results, and asks questions at a terminal.
 
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use serde::Serialize;
+use tezos::typed::trim;
 use zeroize::Zeroizing;
 
 use crate::exit::{Exit, ExitError};
+use crate::input::without_secrets;
 use crate::keys::password::{PASSWORD_BYTES_MAX, Password};
 
 /// Prints a result to standard output. A closed pipe is not an error.
@@ -13,9 +15,9 @@ pub(super) fn line(text: &str) {
     writeln!(io::stdout(), "{text}").ok();
 }
 
-/// Prints a note to standard error, so that scripts can read the result alone.
+/// Prints a note or an error to standard error, so that scripts can read the result alone.
 pub(super) fn note(text: &str) {
-    writeln!(io::stderr(), "{text}").ok();
+    writeln!(io::stderr(), "{}", without_secrets(text)).ok();
 }
 
 /// Prints a result as JSON.
@@ -41,16 +43,42 @@ pub(super) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
         let what = "cannot ask for confirmation without a terminal; use `--yes`";
         return Err(ExitError::new(Exit::Config, what));
     }
-    write!(io::stderr(), "{question} Type yes to continue: ").ok();
-    let mut answer = String::new();
-    io::stdin()
-        .lock()
-        .read_line(&mut answer)
-        .map_err(|error| ExitError::io(format!("cannot read the terminal: {error}")))?;
-    match answer.trim().to_lowercase().as_str() {
+    let answer = ask(&format!("{question} Type yes to continue: "))?;
+    match answer.to_lowercase().as_str() {
         "yes" | "y" => Ok(()),
         _ => Err(ExitError::failed("canceled; nothing was changed")),
     }
+}
+
+/// Prints warnings, then asks the operator to confirm despite them.
+///
+/// # Errors
+/// Returns the errors of [`confirm`].
+pub(super) fn confirm_despite(
+    warnings: &[String],
+    question: &str,
+    yes: bool,
+) -> Result<(), ExitError> {
+    for warning in warnings {
+        note(&format!("WARNING: {warning}"));
+    }
+    match warnings {
+        [] => confirm(question, yes),
+        _ => confirm(&format!("A baker may lose signatures. {question}"), yes),
+    }
+}
+
+/// Asks a question, and returns the typed line.
+///
+/// # Errors
+/// Returns an error if it cannot be read.
+pub(super) fn ask(question: &str) -> Result<String, ExitError> {
+    write!(io::stderr(), "{question}").ok();
+    let mut answer = String::new();
+    io::stdin()
+        .read_line(&mut answer)
+        .map_err(|error| ExitError::io(format!("cannot read the terminal: {error}")))?;
+    Ok(trim(&answer).to_owned())
 }
 
 /// Asks for a password without showing it.

@@ -7,8 +7,8 @@ use tezos::typed::{is_hidden, trim};
 use super::output;
 use crate::input;
 
-/// Returns the arguments without hidden characters, spaces and quotes around them, with the home directory in
-/// place of `~`, and with each member of a cluster for itself.
+/// Returns the arguments without hidden characters, spaces and quotes around them, and with each member of a
+/// cluster as a separate one.
 pub(super) fn arguments(typed: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     typed.into_iter().flat_map(argument).collect()
 }
@@ -25,19 +25,11 @@ fn argument(typed: OsString) -> Vec<OsString> {
             .map(OsString::from)
             .collect();
     }
-    // Shells replace no `~` in `--out=~/backups`.
-    let (option, value) = match text.split_once('=') {
-        Some((option, value)) if option.starts_with("--") => (format!("{option}="), value),
-        Some(_) | None => (String::new(), text),
+    let meant = match text.split_once('=') {
+        Some((option, value)) if option.starts_with("--") => format!("{option}={}", trim(value)),
+        Some(_) | None => trim(text).to_owned(),
     };
-    let value = trim(value);
-    let path = value.starts_with("~/").then(|| input::path(value));
-    let mut meant = OsString::from(option);
-    match path {
-        Some(Ok(path)) => meant.push(path),
-        Some(Err(_)) | None => meant.push(value),
-    }
-    vec![meant]
+    vec![meant.into()]
 }
 
 /// Names the arguments that have a hidden character, which the error of a wrong argument does not show.

@@ -11,7 +11,6 @@ use toml::de::{DeTable, DeValue, ValueDeserializer};
 
 use super::File;
 use crate::input;
-use tezos::typed::is_hidden;
 
 /// An error in `node.toml`.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -76,11 +75,9 @@ impl<'a> Checker<'a> {
             errors: Vec::new(),
         };
         for error in errors {
-            let odd = error.span().and_then(|at| odd_character(text, at.start));
-            let text = match odd {
-                Some(odd) => format!("has the character {odd}; type this line again"),
-                None => format!("{}; fix the TOML syntax of this line", error.message()),
-            };
+            let text = input::odd_character(text, &error).unwrap_or_else(|| {
+                format!("{}; fix the TOML syntax of this line", error.message())
+            });
             checker.error_at(error.span(), "", text);
         }
         checker.finish()?;
@@ -169,6 +166,10 @@ impl<'a> Checker<'a> {
         dir.join(path)
     }
 
+    pub(super) const fn has_errors(&self) -> bool {
+        !self.errors.is_empty()
+    }
+
     /// Returns all errors, by line.
     pub(super) fn finish(&mut self) -> Result<(), Diagnostics> {
         if self.errors.is_empty() {
@@ -243,18 +244,6 @@ fn tidy(value: &mut DeValue<'_>, dir: &Path, wrong: &mut Vec<(Range<usize>, Stri
         | DeValue::Boolean(_)
         | DeValue::Datetime(_) => {}
     }
-}
-
-/// Returns a quote or space in the line at `place` that only looks like the right one.
-fn odd_character(text: &str, place: usize) -> Option<String> {
-    let start = text.get(..place)?.rfind('\n').unwrap_or_default();
-    let line = text.get(start..)?.trim_start().lines().next()?;
-    let is_odd = |c: &char| "“”„‘’‚«»´`".contains(*c) || is_hidden(*c) && *c != '\t';
-    let odd = line.chars().find(is_odd)?;
-    Some(match is_hidden(odd) {
-        true => format!("U+{:04X}, which no editor shows", u32::from(odd)),
-        false => format!("{odd} instead of a straight quote"),
-    })
 }
 
 /// Removes the setting whose name or value is at `span`, and returns its path.

@@ -1,6 +1,5 @@
 //! The log settings, `[log]`.
 
-use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
@@ -10,9 +9,10 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 pub struct Log {
     /// Text or JSON.
     pub format: LogFormat,
-    /// What to log. Default `info,openraft=warn`.
+    /// What to log. Default `info,openraft=warn`. Earlier versions started with a wrong text, so only
+    /// `quorate config check` refuses it. The node reports it, and uses the default.
     #[serde(deserialize_with = "filter")]
-    pub level: Targets,
+    pub level: Result<Targets, String>,
 }
 
 /// The format of the log.
@@ -27,13 +27,24 @@ pub enum LogFormat {
 
 impl Default for Log {
     fn default() -> Self {
-        let level = Targets::new().with_default(LevelFilter::INFO);
         Self {
             format: LogFormat::Text,
-            // At level info, openraft logs every step of an election.
-            level: level.with_target("openraft", LevelFilter::WARN),
+            level: Ok(default_level()),
         }
     }
+}
+
+impl Log {
+    /// Returns what to log.
+    pub fn targets(&self) -> Targets {
+        self.level.clone().unwrap_or_else(|_wrong| default_level())
+    }
+}
+
+fn default_level() -> Targets {
+    let level = Targets::new().with_default(LevelFilter::INFO);
+    // At level info, openraft logs every step of an election.
+    level.with_target("openraft", LevelFilter::WARN)
 }
 
 /// The modules whose names may stand alone, which logs everything in them.
@@ -41,7 +52,7 @@ const MODULES: [&str; 6] = ["client", "hsm", "node", "openraft", "raft_store", "
 
 /// Reads a level such as `info`, or levels of modules. [`Targets`] takes an unknown word for a module, and
 /// then logs nothing else.
-fn filter<'de, D: Deserializer<'de>>(from: D) -> Result<Targets, D::Error> {
+fn filter<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Targets, String>, D::Error> {
     let text = String::deserialize(from)?;
     let level = |word: &str| match word.to_lowercase().as_str() {
         // This would parse as "error".
@@ -65,11 +76,16 @@ fn filter<'de, D: Deserializer<'de>>(from: D) -> Result<Targets, D::Error> {
         }),
     };
     let parts: Option<Vec<String>> = text.split(',').map(str::trim).map(part).collect();
-    let filter = parts.and_then(|parts| parts.join(",").parse().ok());
-    filter.ok_or_else(|| {
-        D::Error::custom(format!(
+    let filter = parts.and_then(|parts| parts.join(",").parse::<Targets>().ok());
+    // Modules that are not named still log their warnings.
+    let filter = filter.map(|filter| match filter.default_level() {
+        Some(_) => filter,
+        None => filter.with_default(LevelFilter::WARN),
+    });
+    Ok(filter.ok_or_else(|| {
+        format!(
             "{text:?} is not a log level; write \"error\", \"warn\", \"info\", \"debug\" or \
              \"info,node::sign=debug\""
-        ))
-    })
+        )
+    }))
 }

@@ -25,6 +25,7 @@ use tezos::Curve;
 use tokio::time::sleep;
 
 use crate::exit::{Exit, ExitError};
+use crate::input;
 use crate::run::Signals;
 use cluster::Cluster;
 use config::Plan;
@@ -34,7 +35,7 @@ use config::Plan;
 pub struct DevArgs {
     /// Directory for the cluster, which the next run uses again
     /// [default: ~/.local/state/quorate/dev]
-    #[arg(long)]
+    #[arg(long, value_parser = input::path_argument())]
     pub dir: Option<PathBuf>,
     /// Port of the signer API of node 1. The other ports follow; 0 chooses free ports
     #[arg(long, default_value_t = 6732, value_name = "PORT")]

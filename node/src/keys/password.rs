@@ -23,7 +23,7 @@ pub const PASSWORD_BYTES_MAX: usize = 4_096;
 /// A password. It is cleared on drop, and never printed.
 pub struct Password {
     bytes: Zeroizing<Vec<u8>>,
-    /// How versions before 0.3 read the same line: with a byte order mark, for example. They have
+    /// How versions before 0.2 read the same line: with a byte order mark, for example. They have
     /// encrypted keys with it.
     earlier: Option<Zeroizing<Vec<u8>>>,
 }

@@ -7,8 +7,8 @@ use raft_store::command::{
     Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal,
 };
 use raft_store::rules;
-use raft_store::state::{EnrolledKey, KEYS_MAX, KeyRole, State};
-use tezos::{Curve, Kind, PublicKeyHash};
+use raft_store::state::{KEYS_MAX, State};
+use tezos::PublicKeyHash;
 
 use super::{DeclaredKey, describe};
 use crate::admin::{KeyPolicyReport, KeyReports};
@@ -31,9 +31,7 @@ impl Step {
             command: OperatorCommand::Enroll(Box::new(enrollment)),
         }
     }
-}
 
-impl Step {
     /// Returns the key that may sign after this step, and not before.
     pub fn enables(&self) -> Option<PublicKeyHash> {
         if let OperatorCommand::Enroll(enrollment) = &self.command {
@@ -43,15 +41,6 @@ impl Step {
             return Some(*key);
         }
         None
-    }
-}
-
-impl From<OperatorCommand> for Step {
-    fn from(command: OperatorCommand) -> Self {
-        Self {
-            command,
-            description: Vec::new(),
-        }
     }
 }
 
@@ -101,7 +90,7 @@ pub fn check(now: &KeyReports, steps: &[Step]) -> Result<(), String> {
 }
 
 /// Returns the state of a cluster with these keys.
-fn state(now: &KeyReports) -> State {
+pub(super) fn state(now: &KeyReports) -> State {
     let enrolled = now.keys.iter().filter_map(|report| {
         let enrolled = report.enrolled.as_ref()?;
         let key = enrolled.to_key(report.public_key.clone());
@@ -114,57 +103,14 @@ fn state(now: &KeyReports) -> State {
     }
 }
 
-fn apply(state: &mut State, command: &OperatorCommand) -> Option<Refusal> {
+/// Applies a command to a copy of the state. Returns its refusal.
+pub(super) fn apply(state: &mut State, command: &OperatorCommand) -> Option<Refusal> {
     let action = Action::Command(command.clone());
     let outcome = rules::apply(state, &Proposal { at_s: 0, action });
     if let ApplyOutcome::Refused(refusal) = outcome {
         return Some(refusal);
     }
     None
-}
-
-/// Says which bakers would lose signatures after these steps, and not before.
-pub fn warnings(now: &KeyReports, steps: &[Step]) -> Vec<String> {
-    let mut state = state(now);
-    let before = [no_companion(&state), mixed_authentication(&state)];
-    for step in steps {
-        apply(&mut state, &step.command);
-    }
-    let after = [no_companion(&state), mixed_authentication(&state)];
-    let new = after.into_iter().zip(before);
-    new.filter_map(|(after, before)| after.filter(|after| Some(after) != before.as_ref()))
-        .map(|text| format!("WARNING: {text}"))
-        .collect()
-}
-
-/// octez asks the companion key for a second signature if an attestation has DAL content. Without it, the whole
-/// attestation is lost.
-fn no_companion(state: &State) -> Option<String> {
-    let enabled = || state.keys.iter().filter(|(_, key)| key.enabled);
-    if enabled().any(|(_, key)| key.role == KeyRole::Companion) {
-        return None;
-    }
-    let attests = |key: &EnrolledKey| {
-        key.public_key.curve() == Curve::Bls12_381 && key.kinds.contains(&Kind::Attestation)
-    };
-    let (hash, _) = enabled().find(|(_, key)| attests(key))?;
-    Some(format!(
-        "{hash} is a tz4 key, and no companion key is enrolled. Without one, your baker loses most attestations: \
-         import its companion key too, and enroll both with `quorate key enroll {hash} --companion tz4...`"
-    ))
-}
-
-/// octez asks for the authorized keys of all keys at once, and signs nothing if its wallet has none of them.
-fn mixed_authentication(state: &State) -> Option<String> {
-    let enabled = state.keys.iter().filter(|(_, key)| key.enabled);
-    let (with, without): (Vec<_>, Vec<_>) =
-        enabled.partition(|(_, key)| !key.authorized_keys.is_empty());
-    let ((with, _), (without, _)) = (with.first()?, without.first()?);
-    Some(format!(
-        "{with} has authorized keys, and {without} has none. octez gets one list for all keys of a cluster: the baker \
-         of {without} stops unless its wallet has one of the authorized keys. Import one there first, or give no key \
-         an authorized key"
-    ))
 }
 
 /// Returns the edit that turns the present policy into the wanted one.
@@ -250,6 +196,7 @@ mod tests {
             public_key_hash: declared.public_key.hash(),
             public_key: declared.public_key.clone(),
             loaded: false,
+            active_chains: [].into(),
             enrolled: Some(enrolled),
         };
         KeyReports {
@@ -371,10 +318,21 @@ mod tests {
     }
 
     #[test]
+    fn the_higher_of_two_levels_for_one_chain_counts_r42() {
+        let key = key();
+        for (one, other) in [(7, 5), (5, 7)] {
+            let both = format!("chains = {{ mainnet = {one}, NetXdQprcVkpaWU = {other} }}");
+            assert_eq!(file(&key, &both), file(&key, MAINNET));
+        }
+    }
+
+    #[test]
     fn an_invalid_file_is_refused() {
         let key = key();
         for (more, what) in [
             ("", "no chain"),
+            ("role = “baker”", "line 3: has the character “"),
+            ("\u{a0}role = 'baker'", "line 3: has the character U+00A0"),
             ("chains = { NetXdQprcVkpaWU = 0 }", "not a first level"),
             (
                 "chains = { NetXdQprcVkpaWU = 7 }\nany_chain_from = 0",

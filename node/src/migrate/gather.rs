@@ -21,6 +21,8 @@ pub struct Gathered {
     pub imports: Vec<ImportedWatermark>,
     /// One line for each watermark of the key in the files.
     pub lines: Vec<String>,
+    /// The keys without a watermark in the files, if there are files.
+    pub not_found: Vec<PublicKeyHash>,
 }
 
 /// Whether to use a watermark.
@@ -49,7 +51,13 @@ pub fn gather(
     chains: Option<&Chains>,
 ) -> Result<Gathered, String> {
     let mut errors = Vec::new();
+    let is_missing = |key: &&PublicKeyHash| {
+        let name = key.to_string();
+        let mut entries = sources.iter().flat_map(|(_, entries)| entries);
+        !sources.is_empty() && !entries.any(|entry| entry.key == name)
+    };
     let mut gathered = Gathered {
+        not_found: keys.iter().filter(is_missing).copied().collect(),
         imports: by_hand.to_vec(),
         lines: Vec::new(),
     };

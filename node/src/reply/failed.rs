@@ -103,7 +103,7 @@ impl Failed {
             Self::Stopped { .. } => (StatusCode::BAD_GATEWAY, "stopped"),
             Self::CannotSign { soon: true, .. } => (StatusCode::BAD_GATEWAY, "cannot_sign"),
             Self::CannotSign { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "cannot_sign"),
-            Self::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+            Self::Overloaded(_) => (StatusCode::BAD_GATEWAY, "overloaded"),
             Self::StatesDiffer { .. } => (StatusCode::BAD_GATEWAY, "states_differ"),
             Self::LostClusterSigns { .. } => (StatusCode::BAD_GATEWAY, "lost_cluster_signs"),
             Self::Internal { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "internal_error"),

@@ -88,8 +88,16 @@ impl Refused {
                  list`, or enroll it with `quorate key enroll`"
             ),
             Refusal::VersionNotSupported { version } => format!(
-                "signature version {version} is not supported for {key}: tz4 needs version 2 \
-                 or 3; use an Octez release for protocol 023 or later"
+                "signature version {version} is not supported for {key}: tz4 needs version 2 or 3; {}",
+                match version {
+                    0 | 1 => "use an Octez release for protocol 023 or later",
+                    2.. => "install a newer version of Quorate",
+                }
+            ),
+            Refusal::NotAuthenticated if known.proves => format!(
+                "missing authentication signature field: octez-client sends none for a proof of possession. Run \
+                 `quorate key prove-possession {key}` on a node, and pass its output to octez-client with \
+                 --consensus-key-pop or --companion-key-pop"
             ),
             Refusal::NotAuthenticated => format!(
                 "missing authentication signature field: key {key} accepts only requests \

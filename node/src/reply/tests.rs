@@ -78,6 +78,25 @@ async fn every_refusal_and_failure_has_its_status_and_its_text() {
     }
 }
 
+/// octez-client sends no authentication for a proof of possession, so its advice would not help.
+#[test]
+fn a_proof_without_authentication_names_the_command() {
+    let Reply::Refused(refused) = refused(Refusal::NotAuthenticated) else {
+        panic!("not refused")
+    };
+    let text = refused.text(Known {
+        proves: true,
+        ..Known::default()
+    });
+    for part in [
+        "quorate key prove-possession tz1VSUr",
+        "--consensus-key-pop",
+        "--companion-key-pop",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
 #[tokio::test]
 async fn a_replayed_signature_has_the_same_response() {
     let signature = signature();
@@ -105,7 +124,7 @@ async fn a_replayed_signature_has_the_same_response() {
 #[test]
 fn no_status_means_both_a_refusal_and_a_failure_p4() {
     let refused = [400, 401, 403, 404, 409, 413];
-    let failed = [500, 502, 503];
+    let failed = [500, 502];
     for (reply, status, _, text) in rows() {
         match reply {
             Reply::Refused(_) => assert!(refused.contains(&status), "{text}"),

@@ -4,7 +4,7 @@ use raft_store::command::{Advance, Enrollment, OperatorCommand, Refusal};
 use raft_store::policy::{self, PolicyDecision, ProveRequest, Request, Requester};
 use raft_store::state::KeyRole;
 use tezos::message::SignableMessage;
-use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, authentication};
+use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, Signature, authentication};
 
 use crate::requests::{self, Agreed, CHAIN, OTHER_CHAIN, level_round, listed, message};
 
@@ -248,6 +248,40 @@ fn only_requests_of_authorized_clients_are_allowed() {
     }
 }
 
+/// Octez signs with a random nonce for P-256, so every second signature has a high s.
+#[test]
+fn an_authentication_may_have_a_high_s() {
+    let client = SecretKey::generate(Curve::P256).unwrap();
+    let baker = Baker::new(
+        &tz1(),
+        Enrollment {
+            authorized_keys: vec![client.public_key().clone()],
+            ..enrollment()
+        },
+    );
+    let bytes = attestation(Curve::Ed25519, 0x13, 21);
+    let signed = authentication::authentication_message(&baker.key.hash(), &bytes);
+    let low = client.sign(&signed);
+    let (r, s) = low.as_raw().split_at(32);
+    // The order of the group minus s.
+    let order = hex::decode("ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551");
+    let mut high = order.unwrap();
+    let mut borrowed = false;
+    for (digit, minus) in high.iter_mut().zip(s).rev() {
+        let (first, one) = digit.overflowing_sub(u8::from(borrowed));
+        let (second, two) = first.overflowing_sub(*minus);
+        (*digit, borrowed) = (second, one || two);
+    }
+    let high = Signature::from_raw(Curve::P256, &[r, &high].concat()).unwrap();
+    assert_ne!(high, low);
+    for signature in [low, high] {
+        baker.allowed(&Request {
+            authentication: Some(signature.to_string()),
+            ..baker.request(bytes.clone())
+        });
+    }
+}
+
 #[test]
 fn the_message_is_checked_before_the_authentication() {
     let authorized = vec![tz1().public_key().clone()];
@@ -301,7 +335,7 @@ fn only_tz4_keys_need_signature_version_2_or_3() {
         );
     }
     let baker = Baker::new(&tz1(), enrollment());
-    for version in 0..=3 {
+    for version in [0, 3, 4, 255] {
         let request = baker.request(attestation(Curve::Ed25519, 0x13, 21));
         baker.allowed(&Request {
             version: Some(version),

@@ -43,8 +43,8 @@ fn heads(path: &str, good: &str) -> Vec<Row> {
             "Failed to parsed an argument in path. After \"keys\", the value \"tz1nonsense\" is not acceptable for type \"pkh\"",
         ),
         query(
-            "version=9",
-            "Failed to parse the query string: version \"9\" is not one of",
+            "version=new",
+            "Failed to parse the query string: version \"new\" is not a number",
         ),
         query(
             "versoin=3",

@@ -106,49 +106,6 @@ async fn a_client_that_expects_100_continue_gets_it() {
 }
 
 #[tokio::test]
-async fn a_body_that_is_too_large_is_refused_unread() {
-    let served = served(|config| {
-        config.limits.body_bytes_max = 2_048;
-        // Waiting for a body would fail this test.
-        config.limits.body_time = PATIENCE.saturating_mul(2);
-    })
-    .await;
-    let long = format!("\"{}\"", "1".repeat(4_000));
-    let announced = served.posted(&long, "Expect: 100-continue\r\n");
-    let (head, _unsent) = announced.split_at(announced.len() - long.len());
-    let answer = served.exchange(head).await;
-    assert_eq!(
-        status(&answer),
-        413,
-        "without 100 Continue before it: {answer}"
-    );
-
-    let unsent = served.posted(&long, "");
-    let (head, _unsent) = unsent.split_at(unsent.len() - long.len());
-    let mut stream = served.connect().await;
-    stream.write_all(head.as_bytes()).await.unwrap();
-    assert_eq!(status(&one_answer(&mut stream).await), 413);
-
-    let answer = served.post(&long).await;
-    assert_eq!(status(&answer), 413);
-    assert_eq!(
-        message(&answer),
-        "the request body is longer than 2048 bytes; send one message to sign, or raise \
-         `signer.limits.body_bytes_max` in node.toml"
-    );
-
-    let chunks = format!("800\r\n{}\r\n", "1".repeat(0x800)).repeat(3);
-    let answer = served
-        .exchange(format!(
-            "POST /keys/{} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n",
-            served.signer.key().hash()
-        ))
-        .await;
-    assert_eq!(status(&answer), 413);
-    assert_eq!(served.signer.signed(), 0);
-}
-
-#[tokio::test]
 async fn slow_headers_and_bodies_time_out_r44() {
     let served = served(|config| {
         config.limits.header_time = Duration::from_millis(300);
@@ -377,7 +334,7 @@ fn a_certificate_that_cannot_be_used_is_named() {
 }
 
 /// Reads one response from a connection that stays open.
-async fn one_answer(stream: &mut TcpStream) -> String {
+pub(super) async fn one_answer(stream: &mut TcpStream) -> String {
     let mut answer = Vec::new();
     loop {
         let mut byte = [0];

@@ -14,15 +14,15 @@ use crate::cli::args::chain_and_first_level;
 use crate::cli::key::signer_files::SignerFile;
 use crate::cli::{output, with_node};
 use crate::exit::ExitError;
-use crate::migrate;
 use crate::octez_node::OctezNode;
 use crate::peers::tls_transport;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
+use crate::{input, migrate};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
     /// Backups, and exports of the disks that survived
-    #[arg(long, required = true, num_args = 1.., value_name = "FILE")]
+    #[arg(long, required = true, num_args = 1.., value_name = "FILE", value_parser = input::path_argument())]
     watermarks: Vec<PathBuf>,
     /// RPC address of an octez-node, for the current level. It must be on Mainnet, or on the chain
     /// before the URL. May be repeated

@@ -15,8 +15,7 @@ use super::{check, old_signer};
 use crate::admin::KeyPolicyReport;
 use crate::cluster::{OutstandingGrants, OutstandingReason};
 use crate::exit::{Exit, ExitError};
-use crate::keys_file::describe;
-use crate::keys_file::plan::{self, Step};
+use crate::keys_file::{describe, warnings};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct KeyArgs {
@@ -57,12 +56,6 @@ pub(in crate::cli) struct Raise {
 }
 
 impl Edit {
-    /// Returns what the options change.
-    #[cfg(test)]
-    pub(in crate::cli) fn changes(self) -> KeyEdit {
-        self.policy.edit()
-    }
-
     pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
         let (args, edit) = (self.args, self.policy.edit());
         let key = args.key;
@@ -93,15 +86,15 @@ impl Edit {
 
 /// Returns what an edit removes from lists, as options.
 fn lost(enrolled: &KeyPolicyReport, edit: &KeyEdit) -> Vec<String> {
-    let listed = |chains: &Chains| match chains {
-        Chains::Listed(chains) => chains.keys().copied().collect::<Vec<_>>(),
-        Chains::Any { .. } => Vec::new(),
-    };
-    // With any chain, none is lost.
-    let new_chains = edit.chains.as_ref().map(listed);
-    let new_chains = new_chains.filter(|chains| !chains.is_empty());
+    let mut chains = Vec::new();
+    if let (Chains::Listed(old), Some(new)) = (&enrolled.chains, &edit.chains) {
+        let lost = old
+            .iter()
+            .filter(|(chain, _)| new.first_level(**chain).is_none());
+        chains.extend(lost.map(|(chain, level)| format!("--chain {chain}={level}")));
+    }
     [
-        removed("chain", listed(&enrolled.chains), new_chains),
+        chains,
         removed("kind", &enrolled.kinds, edit.kinds.as_ref()),
         removed("operation", &enrolled.operations, edit.operations.as_ref()),
         removed("ballot", &enrolled.ballots, edit.ballots.as_ref()),
@@ -187,13 +180,9 @@ impl KeyArgs {
             let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
             let enables = matches!(command, OperatorCommand::Enable { .. });
             if enables {
-                old_signer::check_off(&[], &[key]).await?;
+                old_signer::check_off(&[], &[key], &reports).await?;
             }
-            let steps = [Step::from(command.clone())];
-            plan::warnings(&reports, &steps)
-                .iter()
-                .for_each(|warning| output::note(warning));
-            output::confirm(question, self.yes)?;
+            output::confirm_despite(&warnings::of(&reports, [&command]), question, self.yes)?;
             // Earlier grants must not be signed after these commands.
             let waits = matches!(
                 command,

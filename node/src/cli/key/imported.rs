@@ -50,6 +50,16 @@ impl FromStr for WatermarkSource {
     }
 }
 
+impl WatermarkSource {
+    /// Returns the file with the authorized keys of the same signer, if it has one.
+    pub(super) fn authorized_keys(&self) -> Option<PathBuf> {
+        let Self::Files(Layout::Octez, dir) = self else {
+            return None;
+        };
+        Some(dir.join("authorized_keys")).filter(|file| file.exists())
+    }
+}
+
 fn typed(text: &str) -> Result<ImportedWatermark, String> {
     fn part<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
         text.parse().map_err(|error| format!("{text:?}: {error}"))

@@ -1,130 +1,216 @@
-//! Checks that no old signer answers with a key any more. Two signers with one key can sign two blocks.
+//! Checks that no old signer answers with a key. Two signers with one key can sign two blocks.
 
+use std::fmt;
+use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use reqwest::header::SERVER;
+use http_body_util::{BodyExt as _, Limited};
 use reqwest::redirect::Policy;
+use reqwest::{StatusCode, Url};
 use tezos::PublicKeyHash;
-use tezos::typed::trim;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::api::SERVER_NAME;
+use super::super::output;
+use crate::admin::KeyReports;
 use crate::exit::ExitError;
-use crate::http_client;
+use crate::{http_client, input};
 
-/// The address of a signer, in octez's notation.
+/// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum OldSigner {
-    /// `http://...` or `https://...`.
-    Http(String),
-    /// `tcp://HOST:PORT`, octez-signer's socket.
-    Tcp(String),
-    /// `unix:PATH`, the same on this machine.
-    Unix(String),
+    /// A port. People mix up HTTP and octez-signer's socket protocol, so it is asked in both.
+    Port(Url),
+    /// `unix:PATH`, the socket protocol on this machine.
+    Unix(PathBuf),
 }
 
-/// Where octez-signer and Signatory listen by default, octez-signer's socket, and tacoinfra's signer.
-const USUAL: [&str; 3] = [
-    "http://127.0.0.1:6732",
-    "tcp://127.0.0.1:7732",
-    "http://127.0.0.1:5000",
-];
+/// The default ports of octez-signer and Signatory, of octez-signer's socket, and of tacoinfra's signer.
+const USUAL: [u16; 3] = [6732, 7732, 5000];
 
 /// Longer than a signer takes that waits for its device.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// More than a public key or an error has.
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
+
+/// The hash of zeros, whose key no signer has.
+const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
 
 impl FromStr for OldSigner {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // The baker's address ends with the key.
-        let text = trim(text);
+        // The address in the baker's wallet ends with the key.
+        let text = text.trim_end_matches('/');
         let base = match text.rsplit_once(['/', '=']) {
             Some((base, key)) if key.parse::<PublicKeyHash>().is_ok() => base,
             Some(_) | None => text,
         };
-        let base = base.trim_end_matches('/').trim_end_matches("?pkh");
-        if let Some(address) = base.strip_prefix("tcp://") {
-            return Ok(Self::Tcp(address.to_owned()));
-        }
+        let base = base.trim_end_matches("?pkh").trim_end_matches("/keys");
         if let Some(path) = base.strip_prefix("unix:") {
-            return Ok(Self::Unix(path.to_owned()));
+            return input::path(path).map(Self::Unix);
         }
-        match base.starts_with("http://") || base.starts_with("https://") {
-            true => Ok(Self::Http(base.to_owned())),
-            false => Err(
-                "use the address of the old signer, http://..., tcp://HOST:PORT or unix:PATH"
-                    .to_owned(),
-            ),
+        let url = match base.split_once("://").unwrap_or(("tcp", base)) {
+            ("http" | "https", _) => base.parse().ok(),
+            ("tcp", address) if address.contains(':') => format!("http://{address}").parse().ok(),
+            _ => None,
+        };
+        url.map(Self::Port)
+            .ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
+    }
+}
+
+impl fmt::Display for OldSigner {
+    /// Writes `HOST:PORT`. The rest of a URL may have a password.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Port(url) => {
+                let port = url.port_or_known_default().unwrap_or_default();
+                write!(out, "{}:{port}", url.host_str().unwrap_or_default())
+            }
+            Self::Unix(path) => write!(out, "unix:{}", path.display()),
         }
     }
 }
 
-/// Checks that none of these signers has one of the keys. Without an address, it looks at the usual ones.
+/// Checks that none of these signers has one of the keys. Without an address, it asks the usual ports of this machine.
 ///
 /// # Errors
-/// Returns an error with the address that answers.
+/// Returns an error if a signer has a key, or if a named one gives no clear answer.
 pub(super) async fn check_off(
-    signers: &[OldSigner],
+    named: &[OldSigner],
     keys: &[PublicKeyHash],
+    now: &KeyReports,
 ) -> Result<(), ExitError> {
-    let usual = USUAL.iter().filter_map(|address| address.parse().ok());
-    let signers = match signers {
-        [] => usual.collect(),
-        given => given.to_vec(),
+    let usual = USUAL
+        .iter()
+        .flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
+    let signers = match named {
+        _ if keys.is_empty() => Vec::new(),
+        [] => usual.filter_map(|address| address.parse().ok()).collect(),
+        named => named.to_vec(),
     };
-    for signer in &signers {
-        for key in keys {
-            // An error means that no signer is there, or that it does not have the key.
-            let has = timeout(PATIENCE, signer.has(*key)).await;
-            if let Ok(Some(true)) = has {
-                let address = signer.address();
-                return Err(ExitError::failed(format!(
-                    "another signer at {address} still has {key}. Stop it permanently, so that it does not start after a \
-                     reboot either, then try again: two signers with one key can sign two blocks\nnothing was changed"
-                )));
+    for signer in signers {
+        let what = match signer.find(keys, now).await {
+            Ok(None) => continue,
+            Ok(Some(key)) => format!(
+                "another signer at {signer} still answers with {key}, and two signers with one key can sign two \
+                 blocks. Stop it permanently, then try again: `systemctl disable --now octez-signer`, or as its user \
+                 `systemctl --user disable --now octez-signer`"
+            ),
+            // Any program may use one of the usual ports.
+            Err(why) if named.is_empty() => {
+                output::note(&format!(
+                    "warning: {signer} {why}; if that is your old signer, stop it"
+                ));
+                continue;
             }
-        }
+            Err(why) => format!(
+                "cannot tell whether the old signer is off: {signer} {why}. Correct the address, or stop that signer. If \
+                 you are sure that it is off, leave out `--old-signer`"
+            ),
+        };
+        return Err(ExitError::failed(format!("{what}\nnothing was changed")));
     }
     Ok(())
 }
 
 impl OldSigner {
-    fn address(&self) -> String {
-        match self {
-            Self::Http(address) => address.clone(),
-            Self::Tcp(address) => format!("tcp://{address}"),
-            Self::Unix(path) => format!("unix:{path}"),
+    /// Returns a key that this signer has. The error says why that is unclear.
+    async fn find(
+        &self,
+        keys: &[PublicKeyHash],
+        now: &KeyReports,
+    ) -> Result<Option<PublicKeyHash>, String> {
+        let silent = |_elapsed| "does not answer".to_owned();
+        if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
+            return Ok(None);
+        }
+        for key in keys {
+            let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
+            // This cluster answers with its disabled keys too, and may have the port of the old signer.
+            if has.ok_or("does not say which keys it has")?
+                && !(now.enrolled(*key).is_some() && self.is_quorate().await)
+            {
+                return Ok(Some(*key));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn listens(&self) -> Result<bool, String> {
+        let unreachable = |error| format!("cannot be reached ({error})");
+        let (connected, is_local) = match self {
+            Self::Port(_) => {
+                let addresses = lookup_host(self.to_string()).await.map_err(unreachable)?;
+                let addresses: Vec<_> = addresses.collect();
+                // A machine without IPv6 has several errors for `[::1]`.
+                let is_local = addresses.iter().all(|address| address.ip().is_loopback());
+                (TcpStream::connect(&*addresses).await.map(drop), is_local)
+            }
+            Self::Unix(path) => (UnixStream::connect(path).await.map(drop), false),
+        };
+        let closed = [ErrorKind::ConnectionRefused, ErrorKind::NotFound];
+        match connected {
+            Ok(()) => Ok(true),
+            Err(error) if is_local || closed.contains(&error.kind()) => Ok(false),
+            Err(error) => Err(unreachable(error)),
         }
     }
 
-    /// Returns whether a signer answers with this key, or `None` if nothing answers. Quorate does not count.
+    /// Returns whether the signer has this key, or `None` without a clear answer.
     async fn has(&self, key: PublicKeyHash) -> Option<bool> {
-        match self {
-            Self::Http(address) => {
-                // Only a public key is asked for, so any certificate will do.
-                let http = http_client::https_builder().danger_accept_invalid_certs(true);
-                let http = http.redirect(Policy::none()).build().ok()?;
-                let answer = http
-                    .get(format!("{address}/keys/{key}"))
-                    .send()
-                    .await
-                    .ok()?;
-                let server = answer.headers().get(SERVER);
-                let is_quorate = server.is_some_and(|server| server == SERVER_NAME);
-                Some(answer.status().is_success() && !is_quorate)
+        let url = match self {
+            Self::Port(url) => url,
+            Self::Unix(path) => {
+                return ask_socket(UnixStream::connect(path).await.ok()?, key).await;
             }
-            Self::Tcp(address) => ask_socket(TcpStream::connect(address).await.ok()?, key).await,
-            Self::Unix(path) => ask_socket(UnixStream::connect(path).await.ok()?, key).await,
+        };
+        let socket =
+            async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
+        tokio::select! {
+            Some((status, body)) = ask_http(url, key) => match status.as_u16() {
+                200 => Some(body.contains("public_key")),
+                // octez-signer answers 500 for an unknown key, and a proxy 502 or 503 for a stopped signer.
+                404 | 500..=503 => Some(false),
+                _ => None,
+            },
+            Some(has) = socket => Some(has),
+            else => None,
         }
+    }
+
+    /// Recognizes Quorate by its error for an unknown key, which passes every load balancer.
+    async fn is_quorate(&self) -> bool {
+        let Self::Port(url) = self else { return false };
+        let answer = ask_http(url, NO_KEY).await;
+        answer.is_some_and(|(_, body)| body.contains("`quorate key"))
     }
 }
 
-/// Asks for a public key in octez's socket protocol: a length, the tag of the request, and the hash. The answer
-/// starts with 0 if the signer has the key.
+/// Asks for a public key over HTTP.
+async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, String)> {
+    // The answer can only refuse an enrollment, so any certificate will do.
+    let http = http_client::https_builder().danger_accept_invalid_certs(true);
+    let http = http
+        .redirect(Policy::none())
+        .timeout(PATIENCE)
+        .build()
+        .ok()?;
+    let base = url.as_str().trim_end_matches('/');
+    let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
+    let status = answer.status();
+    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);
+    let body = body.collect().await.ok()?.to_bytes();
+    Some((status, String::from_utf8_lossy(&body).into_owned()))
+}
+
+/// Asks for a public key in octez's socket protocol: a length, the tag of the request, and the hash. After its
+/// length, the answer has 0 for a key and 1 for an error.
 async fn ask_socket(
     mut signer: impl AsyncRead + AsyncWrite + Unpin,
     key: PublicKeyHash,
@@ -134,5 +220,5 @@ async fn ask_socket(
     let mut answer = [0; 3];
     signer.read_exact(&mut answer).await.ok()?;
     let [_, _, tag] = answer;
-    Some(tag == 0)
+    (tag <= 1).then_some(tag == 0)
 }

@@ -17,14 +17,14 @@ use crate::keys::password::{Password, read_passwords};
 #[derive(Debug, clap::Args)]
 pub(super) struct SecretInput {
     /// File with the secret key, such as octez's `secret_keys`. Default: standard input
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = input::path_argument())]
     file: Option<PathBuf>,
     /// Which key of `secret_keys`, by its name in octez
     #[arg(long = "name", value_name = "NAME")]
     octez_name: Option<String>,
     /// File with the password of an `encrypted:` key, or with several in lines. Default: the password of the
     /// keystore, or a prompt
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = input::path_argument())]
     password_file: Option<PathBuf>,
     /// Ask for the password of an `encrypted:` key
     #[arg(long, conflicts_with = "password_file")]
@@ -53,7 +53,13 @@ impl SecretInput {
     pub(super) fn open(&mut self) -> Result<(), ExitError> {
         let open = |path: &PathBuf| {
             let file = File::open(path);
-            file.map_err(|error| ExitError::io(format!("cannot read {}: {error}", path.display())))
+            file.map_err(|error| {
+                ExitError::io(format!(
+                    "cannot read {}: {}",
+                    path.display(),
+                    input::with_advice(&error)
+                ))
+            })
         };
         self.opened = Opened {
             file: self.file.as_ref().map(open).transpose()?,
@@ -69,7 +75,11 @@ impl SecretInput {
     /// contains the input.
     pub(super) fn read(&self, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
         let text = self.text().map_err(ExitError::io)?;
-        let secret = secret_text::find(&text, self.octez_name.as_deref());
+        let (mut name, names) = (self.octez_name.clone(), secret_text::names(&text));
+        if name.is_none() && names.len() > 1 && io::stdin().is_terminal() {
+            name = Some(output::ask(&format!("Which key ({})? ", names.join(", ")))?);
+        }
+        let secret = secret_text::find(&text, name.as_deref());
         match secret.map_err(|error| ExitError::failed(format!("no secret key: {error}")))? {
             Secret::Plain(secret) => Ok(secret),
             Secret::Encrypted(encrypted) => self.decrypt(&encrypted, own),
@@ -83,11 +93,7 @@ impl SecretInput {
                 (path.display().to_string(), bytes)
             }
             _ if io::stdin().is_terminal() => {
-                let question = "paste the secret key (it stays hidden), then press Enter: ";
-                let pasted = rpassword::prompt_password(question);
-                let pasted = pasted.map(|pasted| Zeroizing::new(pasted.into_bytes()));
-                let pasted = pasted.map_err(|error| format!("cannot be read: {error}"));
-                ("the terminal".to_owned(), pasted)
+                return pasted().map_err(|error| format!("the terminal cannot be read: {error}"));
             }
             _ => {
                 let bytes = input::bytes(io::stdin(), SECRET_BYTES_MAX);
@@ -139,6 +145,20 @@ impl SecretInput {
             };
             ExitError::new(Exit::Password, format!("{what}; {next}"))
         })
+    }
+}
+
+/// Reads all lines of a pasted key. The shell would show the rest, and keep it in its history.
+fn pasted() -> io::Result<Zeroizing<String>> {
+    let mut text = Zeroizing::new(String::with_capacity(SECRET_BYTES_MAX));
+    let mut question = "paste the secret key (it stays hidden), then press Enter: ";
+    loop {
+        let line = Zeroizing::new(rpassword::prompt_password(question)?);
+        text.extend([line.as_str(), "\n"]);
+        if line.is_empty() || !secret_text::continues(&text) {
+            return Ok(text);
+        }
+        question = "paste the rest, or press Enter: ";
     }
 }
 

@@ -9,6 +9,8 @@ use serde::Deserialize;
 use tezos::{EncryptedSecretKey, ParseError, SecretKey};
 use zeroize::Zeroizing;
 
+use crate::input::starts_secret_key;
+
 /// A secret key, as octez has it.
 #[derive(Debug)]
 pub(super) enum Secret {
@@ -25,11 +27,6 @@ struct Entry<'a> {
     value: Cow<'a, str>,
 }
 
-/// The letters at the start of all secret keys.
-const STARTS: [&str; 8] = [
-    "edsk", "spsk", "p2sk", "BLsk", "edesk", "spesk", "p2esk", "BLesk",
-];
-
 /// More lines than any console makes of one key.
 const PIECES_MAX: usize = 8;
 
@@ -38,31 +35,46 @@ const PIECES_MAX: usize = 8;
 /// # Errors
 /// Returns an error if there is none, or several and no name.
 pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
-    let entries: Vec<Entry<'_>> = serde_json::from_str(text).unwrap_or_default();
-    let mut names = entries.iter().map(|entry| &*entry.name);
+    let entries = entries(text);
+    let names = || names(text).join(", ");
     match (entries.as_slice(), name) {
-        ([], _) => {}
-        ([one], None) => return one_in(&one.value),
-        (several, None) => {
-            return Err(format!(
-                "there are {} keys; choose one with `--name`: {}",
-                several.len(),
-                names.collect::<Vec<_>>().join(", ")
-            ));
-        }
-        (some, Some(name)) => {
-            let mut found = some.iter().filter(|entry| entry.name == name);
-            let found = found.next().ok_or_else(|| {
-                let names: Vec<&str> = names.by_ref().collect();
-                format!(
-                    "there is no key with this name; there are: {}",
-                    names.join(", ")
-                )
-            })?;
-            return one_in(&found.value);
-        }
+        ([], _) => one_in(text),
+        ([one], None) => one_in(&one.value),
+        (several, None) => Err(format!(
+            "there are {} keys; choose one with `--name`: {}",
+            several.len(),
+            names()
+        )),
+        (some, Some(name)) => match some.iter().find(|entry| entry.name == name) {
+            Some(found) => one_in(&found.value),
+            None => Err(format!(
+                "there is no key with this name; there are: {}",
+                names()
+            )),
+        },
     }
-    one_in(text)
+}
+
+fn entries(text: &str) -> Vec<Entry<'_>> {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+/// Returns the names of the keys, if the text is a `secret_keys`.
+pub(super) fn names(text: &str) -> Vec<Cow<'_, str>> {
+    entries(text).into_iter().map(|entry| entry.name).collect()
+}
+
+/// Returns whether these are only the first lines of what octez prints or stores.
+pub(super) fn continues(text: &str) -> bool {
+    let text = text.trim();
+    if text.starts_with('[') {
+        return !text.ends_with(']');
+    }
+    let is_before_key = ["Hash:", "Public Key:", "{"]
+        .iter()
+        .any(|start| text.starts_with(start));
+    let is_in_key = text.split([':', ' ', '"']).any(starts_secret_key);
+    (is_before_key || is_in_key) && one_in(text).is_err()
 }
 
 /// Returns the one secret key in a text without names.
@@ -74,7 +86,7 @@ fn one_in(text: &str) -> Result<Secret, String> {
     for part in words {
         let mut pieces = part.split_whitespace();
         while let Some(piece) = pieces.next() {
-            if !STARTS.iter().any(|start| piece.starts_with(start)) {
+            if !starts_secret_key(piece) {
                 continue;
             }
             match read(piece, pieces.clone()) {

@@ -33,11 +33,13 @@ impl SignerFile {
     /// Returns an error if it cannot be read, or has no JSON.
     pub(in crate::cli) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
+        let unreadable = |error| format!("{name}: cannot be read: {}", input::with_advice(&error));
+        std::fs::metadata(path).map_err(unreadable)?;
         let text = input::file(path, EXPORT_BYTES_MAX)?;
         let json = input::json(&text).map_err(|what| format!("{name}: {what}"))?;
         // After reading, to notice a change meanwhile.
         let changed = std::fs::metadata(path).and_then(|metadata| metadata.modified());
-        let changed = changed.map_err(|error| format!("{name}: cannot be read: {error}"))?;
+        let changed = changed.map_err(unreadable)?;
         Ok(Self {
             text: json.to_owned(),
             changed,
@@ -115,8 +117,8 @@ pub(super) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, Signer
     if files.is_empty() {
         return Err(no_watermarks(
             "has no *_high_watermarks; use octez-signer's base directory (its --base-dir, by default ~/.tezos-signer). \
-             If octez-signer ran without --check-high-watermark, it has none: use `--head http://127.0.0.1:8732` \
-             instead",
+             If octez-signer ran without --check-high-watermark, it has none: use those of the baker, \
+             `--watermarks octez-baker:~tezos/.tezos-client`, or `--head http://127.0.0.1:8732`",
         ));
     }
     read_all(files, SIGNER, now)
@@ -233,8 +235,13 @@ pub(super) fn of_signatory(
 
 /// Returns the sorted paths in a directory.
 pub(in crate::cli) fn listed(directory: &Path) -> Result<Vec<std::path::PathBuf>, String> {
-    let failed =
-        |error: std::io::Error| format!("{}: cannot be listed: {error}", directory.display());
+    let failed = |error: std::io::Error| {
+        format!(
+            "{}: cannot be listed: {}",
+            directory.display(),
+            input::with_advice(&error)
+        )
+    };
     let entries = std::fs::read_dir(directory).map_err(failed)?;
     let paths = entries.map(|entry| entry.map(|entry| entry.path()));
     let mut paths: Vec<_> = paths.collect::<Result<_, _>>().map_err(failed)?;

@@ -113,7 +113,10 @@ fn a_power_supply_has_a_short_and_a_full_form() {
 #[test]
 fn a_log_level_never_turns_the_log_off_by_mistake() {
     let level = |text: &str| {
-        parse(&format!("{GOOD}[log]\nlevel = \"{text}\"\n")).map(|config| config.log.level)
+        parse(&format!("{GOOD}[log]\nlevel = \"{text}\"\n"))
+            .unwrap()
+            .log
+            .level
     };
     let info = level("info").unwrap();
     for same in ["INFO", " info", "info "] {
@@ -122,10 +125,10 @@ fn a_log_level_never_turns_the_log_off_by_mistake() {
     assert_eq!(level("warning").unwrap(), level("warn").unwrap());
     assert_eq!(
         level("info, openraft=Warning").unwrap(),
-        Log::default().level
+        Log::default().targets()
     );
     level("off").unwrap();
-    level("node::sign").unwrap();
+    assert_eq!(level("node::sign=debug"), level("warn,node::sign=debug"));
     for wrong in [
         "",
         "notice",
@@ -136,7 +139,7 @@ fn a_log_level_never_turns_the_log_off_by_mistake() {
         "info,",
         "openraft=loud",
     ] {
-        let error = level(wrong).unwrap_err().to_string();
+        let error = level(wrong).unwrap_err();
         assert!(error.contains("is not a log level"), "{error}");
     }
 }

@@ -280,7 +280,7 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
                 for_one: true,
             })
             .into(),
-            503,
+            502,
             "overloaded",
             "overloaded: 64 requests for this key in progress; try again later",
         ),
@@ -290,7 +290,7 @@ fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
                 for_one: false,
             })
             .into(),
-            503,
+            502,
             "overloaded",
             "overloaded: 256 requests in progress; try again later",
         ),

@@ -1,0 +1,75 @@
+//! Error texts about input: they show what no editor shows, and hide what is secret.
+
+use std::io;
+
+use tezos::typed::is_hidden;
+
+/// Returns the text of an error about a file. The directories of octez are only for their owners.
+pub fn with_advice(error: &io::Error) -> String {
+    match error.kind() == io::ErrorKind::PermissionDenied {
+        true => format!("{error}; run this command as root"),
+        false => error.to_string(),
+    }
+}
+
+/// Returns a text with the code of each character that no editor shows, to print it.
+pub fn visible(text: &str) -> String {
+    let show = |c: char| match is_hidden(c) && c != '\n' {
+        true => c.escape_unicode().to_string(),
+        false => c.to_string(),
+    };
+    text.chars().map(show).collect()
+}
+
+/// Names a quote or space in the line of an error that only looks like the right one.
+pub fn odd_character(text: &str, error: &toml::de::Error) -> Option<String> {
+    let before = text.get(..error.span()?.start)?;
+    let start = before.rfind('\n').map_or(0, |end| end.saturating_add(1));
+    let line = text.get(start..)?.split(['\r', '\n', '#']).next()?;
+    let is_odd = |c: &char| "“”„‘’‚«»´`".contains(*c) || is_hidden(*c) && *c != '\t';
+    let odd = line.chars().find(is_odd)?;
+    let odd = match is_hidden(odd) {
+        true => format!("U+{:04X}, which no editor shows", u32::from(odd)),
+        false => format!("{odd} instead of a straight quote"),
+    };
+    Some(format!("has the character {odd}; type this line again"))
+}
+
+/// Returns whether a word starts like a secret key, plain or encrypted.
+pub fn starts_secret_key(word: &str) -> bool {
+    let rest = |curve: &&str| word.strip_prefix(*curve);
+    let rest = ["ed", "sp", "p2", "BL"].iter().find_map(rest);
+    rest.is_some_and(|rest| rest.starts_with("sk") || rest.starts_with("esk"))
+}
+
+/// The lengths from which on a word is a part of a key, and is too long to read.
+const SECRET_BYTES_MIN: usize = 16;
+const WORD_BYTES_MAX: usize = 512;
+
+/// Returns an error text without the input that a parser has repeated in it and that may be secret: secret
+/// keys, and texts in the place of something else. People paste a key into the wrong place, or name the wrong file.
+pub fn without_secrets(error: &str) -> String {
+    const REPEATED: &str = "invalid type: string \"";
+    let lines = error.split_inclusive('\n').map(|line| {
+        let parts = line
+            .split_once(REPEATED)
+            .zip(line.rsplit_once("\", expected "));
+        match parts {
+            Some(((before, _), (_, after))) => {
+                format!("{before}invalid type: string, expected {after}")
+            }
+            None => line.to_owned(),
+        }
+    });
+    let error: String = lines.collect();
+    let is_end = |c: char| !c.is_ascii_alphanumeric();
+    let words = error.split_inclusive(is_end).flat_map(|piece| {
+        let (word, end) = piece.split_at(piece.trim_end_matches(is_end).len());
+        match word.len() {
+            SECRET_BYTES_MIN.. if starts_secret_key(word) => ["(a secret key)", end],
+            WORD_BYTES_MAX.. => ["(a long text)", end],
+            _ => [word, end],
+        }
+    });
+    words.collect()
+}
