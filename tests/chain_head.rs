@@ -1,10 +1,12 @@
 //! A node that knows an octez-node refuses levels that the chain has not reached.
 
+use node::dev::deadline::wait_for;
 use tezos::Curve;
 
-use crate::migrate::{header, octez_node};
+use crate::migrate::{header, octez_node, redirect};
 use crate::power::reports;
-use crate::world::{CHAIN, World, attestation, level_round};
+use crate::raw;
+use crate::world::{CHAIN, PATIENCE, World, attestation, level_round};
 
 #[tokio::test]
 async fn a_level_far_above_the_head_is_refused() {
@@ -31,4 +33,31 @@ async fn a_node_signs_as_before_if_its_octez_node_is_behind() {
     let message = attestation(&key, level_round(601, 0), 0);
     world.ask(&[1], &key, &message).await.signature();
     reports(&world, 1, "quorate_chain_head_level 0").await;
+}
+
+#[tokio::test]
+async fn settings_that_never_worked_are_reported() {
+    let url = redirect().await;
+    let settings =
+        format!("octez_node = \"{url}\"\npower = {{ file = \"gone\" }}\nlog.level = \"verbose\"");
+    let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
+    let reported = async || {
+        let log = std::fs::read_to_string(world.node(1).log()).unwrap();
+        let (_, status) = world.said(1, &["cluster", "status"]).await;
+        let page = raw::exchange(world.node(1).ports().ops, &raw::get("/")).await;
+        let parts = [
+            "setting octez_node",
+            "use https://",
+            "setting power",
+            "setting log.level",
+        ];
+        let lacks = |text: &String| !parts.iter().all(|part| text.contains(part));
+        [log, status, page.body]
+            .into_iter()
+            .find(lacks)
+            .map_or(Ok(()), Err)
+    };
+    wait_for("the warnings", PATIENCE, reported).await.unwrap();
+    let (valid, said) = world.said(1, &["config", "check"]).await;
+    assert!(!valid && said.contains("is not a log level"), "{said}");
 }

@@ -1,12 +1,10 @@
 //! Nodes that start before everything that they need is there, on a machine with systemd.
 
-mod machine;
-
 use node::dev::deadline::wait_for;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 
-use self::machine::Machine;
+use crate::machine::Machine;
 use crate::world::PATIENCE;
 
 /// Each file is on a separate volume.
@@ -53,13 +51,6 @@ impl Machine {
         wait_for("the node to stay off", PATIENCE, stopped)
             .await
             .unwrap();
-    }
-
-    /// Runs `quorate` until it succeeds.
-    async fn quorate(&self, arguments: &str) -> String {
-        let command = format!("runuser -u quorate -- quorate {arguments}");
-        let run = wait_for(&command, PATIENCE, async || self.try_run(&command));
-        run.await.unwrap()
     }
 }
 

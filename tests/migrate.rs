@@ -1,185 +1,45 @@
-//! Runs the commands of `docs/migrate.md`, from octez-signer and back (R42).
+//! Imports and exports the watermarks of other signers (R42).
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use axum::http::StatusCode;
+use axum::response::Redirect;
 use axum::routing::get;
 use axum::{Json, Router};
-use node::admin::{KeyPolicyReport, WatermarkExport};
+use node::admin::WatermarkExport;
 use serde_json::{Value, json};
-use tezos::{Curve, Kind, PublicKey, SecretKey};
+use tezos::{Curve, PublicKey};
 use tokio::net::TcpListener;
-use tokio::process::Command;
 
-use crate::world::{CHAIN, Outcome, World, attestation, level_round, quorate};
+use crate::world::{CHAIN, Outcome, World, attestation, level_round};
 
-const PAGE: &str = include_str!("../docs/migrate.md");
-
-/// The names and kinds of octez-signer's files.
-const FILES: [(&str, Kind); 3] = [
-    ("block_high_watermarks", Kind::Block),
-    ("preattestation_high_watermarks", Kind::Preattestation),
-    ("attestation_high_watermarks", Kind::Attestation),
-];
-
-/// A shell block of a page.
-pub(crate) struct Block {
-    each_node: bool,
-    pub(crate) text: String,
+/// Imports a new key on every node.
+pub(crate) async fn imported(world: &World, curve: Curve) -> PublicKey {
+    let secret = tezos::SecretKey::generate(curve).unwrap();
+    let file = world.dir().join("secret");
+    fs::write(&file, &*secret.reveal()).unwrap();
+    for id in 1..=3 {
+        world
+            .quorate(id, &["key", "import", "--file", file.to_str().unwrap()])
+            .await;
+    }
+    secret.public_key().clone()
 }
 
-fn blocks() -> Vec<Block> {
-    shell_blocks(PAGE)
+/// Makes the files older than a minute, because an import refuses newer ones.
+pub(crate) fn a_minute_passes(dir: &Path) {
+    for file in fs::read_dir(dir).unwrap() {
+        let file = File::options().write(true).open(file.unwrap().path());
+        let before = SystemTime::now() - Duration::from_secs(120);
+        file.unwrap().set_modified(before).unwrap();
+    }
 }
 
-/// Returns the shell blocks of a page.
-pub(crate) fn shell_blocks(page: &str) -> Vec<Block> {
-    let mut blocks: Vec<Block> = Vec::new();
-    let mut open = false;
-    for line in page.lines() {
-        match (open, line.strip_prefix("```")) {
-            (false, Some(info)) => {
-                assert!(matches!(info, "sh" | "sh each-node"), "{info:?} is not run");
-                let each_node = info.ends_with("each-node");
-                let text = String::new();
-                blocks.push(Block { each_node, text });
-                open = true;
-            }
-            (true, Some(_)) => open = false,
-            (true, None) => {
-                let block = blocks.last_mut().unwrap();
-                block.text.push_str(line);
-                block.text.push('\n');
-            }
-            (false, None) => {}
-        }
-    }
-    blocks
-}
-
-/// A cluster, the directory of an old signer, and scripts in place of `systemctl` and
-/// `octez-client`. The scripts record their arguments.
-struct Stage {
-    world: World,
-    variables: BTreeMap<String, String>,
-    key: PublicKey,
-}
-
-impl Stage {
-    async fn set(key: PublicKey) -> Self {
-        let world = World::of(&[Curve::Ed25519]).await;
-        let dir = world.dir().canonicalize().unwrap();
-        let bin = dir.join("bin");
-        fs::create_dir(&bin).unwrap();
-        symlink(quorate(), bin.join("quorate")).unwrap();
-        for name in ["systemctl", "octez-client"] {
-            let script = format!(
-                "#!/bin/sh\necho {name} \"$@\" >> '{}/asked'\n",
-                dir.display()
-            );
-            put(&bin.join(name), &script);
-            fs::set_permissions(bin.join(name), fs::Permissions::from_mode(0o755)).unwrap();
-        }
-        let user = String::from_utf8(
-            std::process::Command::new("id")
-                .arg("-un")
-                .output()
-                .unwrap()
-                .stdout,
-        );
-        let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
-        let variables = [
-            ("NODE_TOML", String::new()),
-            ("KEY", key.hash().to_string()),
-            ("SECRET", dir.join("secret").display().to_string()),
-            ("HEAD", String::new()),
-            ("OLD", dir.join("old").display().to_string()),
-            ("OLD_URL", "http://127.0.0.1:1".to_owned()),
-            ("OLD_USER", user.unwrap().trim().to_owned()),
-            ("SIGNER", "octez-signer".to_owned()),
-            ("BAKER", "octez-baker".to_owned()),
-            ("ALIAS", "baker".to_owned()),
-            ("QUORATE_URL", format!("http://127.0.0.1:{}", world.port(2))),
-            ("YES", "--yes".to_owned()),
-            ("PATH", path),
-        ];
-        let variables = variables
-            .map(|(name, value)| (name.to_owned(), value))
-            .into();
-        Self {
-            world,
-            variables,
-            key,
-        }
-    }
-
-    fn value(&self, name: &str) -> &str {
-        self.variables.get(name).unwrap()
-    }
-
-    fn old(&self) -> PathBuf {
-        PathBuf::from(self.value("OLD"))
-    }
-
-    /// Runs a block on the first node or on every node. Returns the output.
-    async fn run(&self, block: &Block) -> String {
-        let nodes = self.world.cluster.nodes();
-        let count = if block.each_node { nodes.len() } else { 1 };
-        let mut said = String::new();
-        for node in nodes.iter().take(count) {
-            let output = Command::new("sh")
-                .args(["-euc", &block.text])
-                .env_clear()
-                .envs(&self.variables)
-                .env("NODE_TOML", node.config())
-                .stdin(std::process::Stdio::null())
-                .kill_on_drop(true)
-                .output()
-                .await
-                .unwrap();
-            let words = [output.stdout, output.stderr].concat();
-            said.push_str(&String::from_utf8(words).unwrap());
-            assert!(output.status.success(), "{}: {said}", block.text);
-        }
-        said
-    }
-
-    /// Writes the files of octez-signer, with one watermark of each kind.
-    fn octez_signed(&self, level: u32, round: u32) {
-        fs::create_dir_all(self.old()).unwrap();
-        for (name, _) in FILES {
-            let hash = "24b5ea0c7c05f5c1c6abab863bf9b863f715540babcbd399322ec3ef0ad0267f";
-            let key = self.key.hash();
-            let watermark = serde_json::json!({ "level": level, "round": round, "hash": hash });
-            let file = serde_json::json!({ CHAIN.to_string(): { key.to_string(): watermark } });
-            put(&self.old().join(name), &file.to_string());
-        }
-        self.a_minute_passes();
-    }
-
-    /// Makes the files older than a minute, because an import refuses newer ones.
-    fn a_minute_passes(&self) {
-        for file in fs::read_dir(self.old()).unwrap() {
-            let file = File::options().write(true).open(file.unwrap().path());
-            file.unwrap().set_modified(a_while_ago()).unwrap();
-        }
-    }
-
-    async fn enrolled(&self) -> Option<KeyPolicyReport> {
-        let reports = self.world.cluster.key_reports(1).await.unwrap();
-        let report = reports
-            .into_iter()
-            .find(|report| report.public_key == self.key);
-        report.unwrap().enrolled
-    }
-
-    async fn asks(&self, level: u32, round: u32) -> Outcome {
-        let message = attestation(&self.key, level_round(level, round), 0);
-        self.world.insist(&[2], &self.key, &message).await
-    }
+async fn attest(world: &World, key: &PublicKey, level: u32, round: u32) -> Outcome {
+    let message = attestation(key, level_round(level, round), 0);
+    world.insist(&[2], key, &message).await
 }
 
 /// Returns the watermark of the key from a file of octez-signer.
@@ -196,108 +56,131 @@ async fn refused(world: &World, words: &[&str]) -> String {
     said.unwrap_err().to_string()
 }
 
-#[expect(clippy::disallowed_methods, reason = "the age of files is the matter")]
-fn a_while_ago() -> SystemTime {
-    SystemTime::now() - Duration::from_secs(120)
-}
-
-fn put(path: &Path, text: &str) {
-    raft_store::disk::write_atomically(path, &[text.as_bytes()]).unwrap();
-}
-
-#[test]
-fn the_page_defines_every_variable() {
-    let blocks = blocks();
-    let (variables, commands) = blocks.split_first().unwrap();
-    let lines = variables.text.lines();
-    let declared: Vec<&str> = lines.map(|line| line.split('=').next().unwrap()).collect();
-    assert_eq!(declared.len(), 12, "{declared:?}");
-    for block in commands {
-        for used in block.text.split('$').skip(1) {
-            let end = used.find(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
-            let name = &used[..end.unwrap()];
-            assert!(declared.contains(&name), "${name} in {}", block.text);
-        }
-    }
-}
-
-/// R42, R25. Migrates to Quorate, signs, migrates back, and imports the exported files again.
+/// R42, R25. Imports the files of octez-signer, signs, exports, and imports the exported files again.
 #[tokio::test]
-async fn the_commands_of_the_page_work_r42() {
-    let secret_key = SecretKey::generate(Curve::Ed25519).unwrap();
-    let stage = Stage::set(secret_key.public_key().clone()).await;
-    put(Path::new(stage.value("SECRET")), &secret_key.reveal());
-    let page = blocks();
-    let [
-        _variables,
-        secret,
-        stop,
-        _enroll_without_watermarks,
-        import,
-        point,
-        look,
-        stop_baker,
-        disable,
-        export,
-        start,
-    ] = &page[..]
-    else {
-        panic!("the page has {} blocks", page.len());
-    };
-    stage.octez_signed(500, 1);
-
-    stage.run(secret).await;
-    stage.run(stop).await;
-    let said = stage.run(import).await;
-    assert!(said.contains("attestation_high_watermarks: "), "{said}");
-    assert!(said.contains("level 500 round 1"), "{said}");
-    let said = stage.run(import).await;
+async fn watermarks_move_from_octez_signer_and_back_r42() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = imported(&world, Curve::Ed25519).await;
+    let (old, hash) = (crate::world::directory(), key.hash().to_string());
+    let old = old.path();
+    for kind in ["block", "preattestation", "attestation"] {
+        let watermark = json!({ "level": 500, "round": 1, "hash": "24".repeat(32) });
+        let file = json!({ CHAIN.to_string(): { &hash: watermark } });
+        fs::write(
+            old.join(format!("{kind}_high_watermarks")),
+            file.to_string(),
+        )
+        .unwrap();
+    }
+    fs::write(old.join("authorized_keys"), "[]").unwrap();
+    let (public_key, files) = (key.to_string(), format!("octez:{}", old.display()));
+    let enroll = [
+        "key",
+        "enroll",
+        &public_key,
+        "--watermarks",
+        &files,
+        "--yes",
+    ];
+    let said = refused(&world, &enroll).await;
+    assert_eq!(said.matches("the old signer may still run").count(), 3);
+    a_minute_passes(old);
+    let (_, said) = world.said(1, &enroll).await;
+    assert!(said.contains("add `--authorized-keys-file"), "{said}");
     assert!(
-        said.contains("nothing to change"),
-        "R42, imported twice: {said}"
+        world
+            .quorate(1, &enroll)
+            .await
+            .contains("nothing to change")
     );
-    stage.run(point).await;
+    attest(&world, &key, 500, 1).await.conflict();
+    attest(&world, &key, 500, 2).await.signature();
+    let last = attest(&world, &key, 501, 0).await.signature();
 
-    let words = stage.asks(500, 1).await.conflict();
-    assert!(words.contains("500"), "a closed level_round: {words}");
-    stage.asks(500, 2).await.signature();
-    let last = stage.asks(501, 0).await.signature();
-    assert!(stage.run(look).await.contains("level 501 round 0 (signed)"));
-
-    stage.run(stop_baker).await;
-    // In reality, the old signer has been stopped for longer than a minute.
-    stage.a_minute_passes();
-    assert!(stage.run(disable).await.contains("done: "));
-    stage.run(export).await;
-    stage.run(start).await;
-    assert!(stage.asks(502, 0).await.conflict().contains("disabled"));
-
-    let vote = octez_mark(&stage.old(), "attestation_high_watermarks", &stage.key);
+    world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
+    let out = old.to_str().unwrap();
+    world
+        .quorate(
+            1,
+            &[
+                "watermarks",
+                "export",
+                &hash,
+                "--format",
+                "octez",
+                "--out",
+                out,
+            ],
+        )
+        .await;
+    let vote = octez_mark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
     assert_eq!(vote["signature"], last.to_string());
-    let block = octez_mark(&stage.old(), "block_high_watermarks", &stage.key);
+    let block = octez_mark(old, "block_high_watermarks", &key);
     assert_eq!((&block["level"], &block["round"]), (&500.into(), &1.into()));
 
-    let asked = fs::read_to_string(stage.world.dir().join("asked")).unwrap();
-    let (key, quorate, old) = (
-        stage.key.hash(),
-        stage.value("QUORATE_URL"),
-        stage.value("OLD_URL"),
-    );
-    assert_eq!(
-        asked.lines().collect::<Vec<_>>(),
-        [
-            "systemctl stop octez-baker",
-            "systemctl disable --now octez-signer",
-            &format!("octez-client import secret key baker {quorate}/{key} --force"),
-            "systemctl start octez-baker",
-            "systemctl stop octez-baker",
-            "systemctl enable --now octez-signer",
-            &format!("octez-client import secret key baker {old}/{key} --force"),
-            "systemctl start octez-baker",
-        ]
-    );
-    a_fresh_cluster_takes_it(stage).await;
+    // The same levels and rounds are closed in a new cluster.
+    let watermarks = async |world: World| {
+        let mut reports = world.cluster.key_reports(1).await.unwrap().into_iter();
+        let report = reports.find(|report| report.public_key == key).unwrap();
+        report.enrolled.unwrap().watermarks
+    };
+    let mut expected = watermarks(world).await;
+    for watermark in &mut expected {
+        (watermark.closed, watermark.digest, watermark.signature) = (true, None, None);
+    }
+    let world = World::of(&[Curve::Ed25519]).await;
+    a_minute_passes(old);
+    world.quorate(1, &enroll).await;
+    assert_eq!(watermarks(world).await, expected);
+}
+
+#[tokio::test]
+async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = imported(&world, Curve::Ed25519).await;
+    let (hash, chain) = (key.hash().to_string(), format!("{CHAIN}=7"));
+    let answer = Json(json!({ "public_key": key }));
+    let has = serve(Router::new().route(&format!("/a/keys/{hash}"), get(answer))).await;
+    let locked = serve(Router::new().fallback(StatusCode::UNAUTHORIZED)).await;
+    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let enroll = async |old: &str| {
+        world
+            .said(
+                1,
+                &[
+                    "key",
+                    "enroll",
+                    &hash,
+                    "--chain",
+                    &chain,
+                    "--yes",
+                    "--old-signer",
+                    old,
+                ],
+            )
+            .await
+    };
+    for (old, expected) in [
+        (format!("{has}/a"), "still answers with"),
+        (format!("{has}/a/{hash}"), "still answers with"),
+        (
+            format!("{has}/a/").replace("//", "//me:hunter2@"),
+            "still answers with",
+        ),
+        (locked, "does not say which keys it has"),
+        (hangs.local_addr().unwrap().to_string(), "cannot tell"),
+    ] {
+        let (done, said) = enroll(&old).await;
+        assert!(!done && said.contains(expected), "{old}: {said}");
+        assert!(!said.contains("hunter2"), "{said}");
+    }
+    // A signer for other keys may stay, and this cluster may have the old port.
+    for old in [has, format!("http://127.0.0.1:{}", world.port(1))] {
+        let (done, said) = enroll(&old).await;
+        assert!(done, "{said}");
+        world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
+    }
 }
 
 /// Returns the header of a block at level 500. `date` is its time, in the format of `date -d`.
@@ -315,24 +198,26 @@ pub(crate) async fn octez_node(header: Value, sync_state: &str) -> String {
     let routes = Router::new()
         .route("/chains/main/blocks/head/header", answer(header))
         .route("/chains/main/is_bootstrapped", answer(status));
+    serve(routes).await
+}
+
+/// Starts a server that sends every client to HTTPS. Returns its address.
+pub(crate) async fn redirect() -> String {
+    serve(Router::new().fallback(Redirect::permanent("https://127.0.0.1:1/a"))).await
+}
+
+async fn serve(routes: Router) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, routes).await });
     format!("http://{address}")
 }
 
-/// Most users of octez-signer have no high watermarks, so the first level comes from an octez-node.
 #[tokio::test]
 async fn a_key_without_watermarks_starts_above_the_head() {
-    let secret_key = SecretKey::generate(Curve::Ed25519).unwrap();
-    let mut stage = Stage::set(secret_key.public_key().clone()).await;
-    put(Path::new(stage.value("SECRET")), &secret_key.reveal());
-    let page = blocks();
-    let [_variables, secret, _stop, enroll, ..] = &page[..] else {
-        panic!("the page has {} blocks", page.len());
-    };
-    stage.run(secret).await;
-
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = imported(&world, Curve::Ed25519).await;
+    let hash = key.hash().to_string();
     let synced = octez_node(header("now"), "synced").await;
     let behind = octez_node(header("now"), "unsynced").await;
     let old = octez_node(header("2 minutes ago"), "synced").await;
@@ -340,7 +225,7 @@ async fn a_key_without_watermarks_starts_above_the_head() {
     let mut endless = header("now");
     endless["context"] = "0".repeat(1 << 20).into();
     let endless = octez_node(endless, "synced").await;
-    let no_node = format!("http://127.0.0.1:{}", stage.world.port(1));
+    let no_node = format!("http://127.0.0.1:{}", world.port(1));
     for (head, expected) in [
         (synced.clone(), "is on chain"),
         (format!("{CHAIN}={behind}"), "is not synced"),
@@ -349,59 +234,18 @@ async fn a_key_without_watermarks_starts_above_the_head() {
         (format!("{CHAIN}={endless}"), "length limit exceeded"),
         (format!("{CHAIN}={no_node}"), "as an octez-node does"),
         ("http://127.0.0.1:1".to_owned(), "no octez-node answers"),
+        (redirect().await, "use https://127.0.0.1:1"),
     ] {
-        let key = stage.key.hash().to_string();
-        let words = ["key", "enroll", &key, "--head", &head, "--yes"];
-        let said = refused(&stage.world, &words).await;
+        let said = refused(&world, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
         assert!(said.contains(expected), "{said}");
     }
-    assert_eq!(stage.enrolled().await, None);
-
     let head = format!("{CHAIN}={synced}");
-    stage.variables.insert("HEAD".to_owned(), head);
-    stage.run(enroll).await;
-    let words = stage.asks(529, 0).await.conflict();
+    world
+        .quorate(1, &["key", "enroll", &hash, "--head", &head, "--yes"])
+        .await;
+    let words = attest(&world, &key, 529, 0).await.conflict();
     assert!(words.contains("530"), "{words}");
-    stage.asks(530, 0).await.signature();
-}
-
-/// Imports the exported files into a new cluster. The same levels and rounds must be closed there.
-async fn a_fresh_cluster_takes_it(stage: Stage) {
-    let before = stage.enrolled().await.unwrap();
-    let read = |name| (name, fs::read_to_string(stage.old().join(name)).unwrap());
-    let files = FILES.map(|(name, _)| read(name));
-    let Stage { world, key, .. } = stage;
-    drop(world);
-    let stage = Stage::set(key).await;
-    fs::create_dir(stage.old()).unwrap();
-    for (name, text) in &files {
-        put(&stage.old().join(name), text);
-    }
-    let key = stage.key.to_string();
-    let import = format!("octez:{}", stage.value("OLD"));
-    let words = ["key", "enroll", &key, "--watermarks", &import, "--yes"];
-    let said = refused(&stage.world, &words).await;
-    assert_eq!(
-        said.matches("the old signer may still run").count(),
-        3,
-        "{said}"
-    );
-    stage.a_minute_passes();
-    stage.world.quorate(1, &words).await;
-    let after = stage.enrolled().await.unwrap();
-    let level_rounds = |enrolled: &KeyPolicyReport| {
-        let watermarks = enrolled.watermarks.iter();
-        watermarks
-            .map(|watermark| (watermark.kind, watermark.level, watermark.round))
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(level_rounds(&after), level_rounds(&before));
-    assert!(
-        after
-            .watermarks
-            .iter()
-            .all(|watermark| watermark.digest.is_none())
-    );
+    attest(&world, &key, 530, 0).await.signature();
 }
 
 /// R42. An export from a follower contains everything that the leader has committed. Keys that are

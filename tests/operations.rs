@@ -6,8 +6,9 @@ use std::path::Path;
 use tezos::Curve;
 use tokio::process::Command;
 
-use crate::migrate::{header, octez_node, shell_blocks};
+use crate::migrate::{header, octez_node};
 use crate::new_node::{NewNode, configure};
+use crate::page::shell_blocks;
 use crate::world::{World, attestation, insist, level_round, quorate};
 
 const PAGE: &str = include_str!("../docs/operations.md");
@@ -53,7 +54,7 @@ async fn the_commands_of_the_operations_page_work() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
-    let blocks = shell_blocks(PAGE).into_iter().map(|block| block.text);
+    let blocks = shell_blocks(PAGE).into_iter().map(str::to_owned);
     let mut page = Page {
         blocks: blocks.collect(),
         variables: BTreeMap::new(),

@@ -69,7 +69,10 @@ impl Ceremony {
 
     /// Starts all blocks of the page in one shell.
     fn start(&self, world: &World, module: &Path) -> Child {
-        let script = format!("set -eu\n{}\nprintf '%s\\n' \"$KEY\" > key\n", blocks());
+        let script = format!(
+            "set -eu\n{}\nprintf '%s\\n' \"$KEY\" > key\n",
+            shell_blocks(PAGE).concat()
+        );
         let [one, two, three] = world.cluster.nodes() else {
             panic!("there are three nodes");
         };
@@ -137,18 +140,10 @@ impl Ceremony {
     }
 }
 
-/// Returns the shell blocks of the page.
-fn blocks() -> String {
-    let mut blocks = String::new();
-    let mut inside = false;
-    for line in PAGE.lines() {
-        match line {
-            "```sh" => inside = true,
-            "```" => inside = false,
-            line if inside => blocks = blocks + line + "\n",
-            _text => {}
-        }
-    }
-    assert!(blocks.contains("key copy lock"), "the page has its blocks");
+/// Returns the shell blocks of a page.
+pub(crate) fn shell_blocks(page: &str) -> Vec<&str> {
+    let blocks = page.split("```sh\n").skip(1);
     blocks
+        .map(|rest| rest.split_once("```").unwrap().0)
+        .collect()
 }

@@ -33,7 +33,7 @@ exec setpriv --pdeathsig KILL unshare --mount --pid --fork --kill-child --mount-
 const CLEAN_UP: &str = r#"find /sys/fs/cgroup -depth -type d -path "*/$NAME*" -exec rmdir {} +"#;
 
 /// The files of a machine, while it runs or is off.
-pub(super) struct Machine {
+pub(crate) struct Machine {
     dir: TempDir,
     name: String,
     unshare: Option<Child>,
@@ -43,7 +43,7 @@ pub(super) struct Machine {
 
 impl Machine {
     /// Installs a machine with `quorate.service` and this `node.toml`.
-    pub(super) fn new(node_toml: &str) -> Option<Self> {
+    pub(crate) fn new(node_toml: &str) -> Option<Self> {
         let is_root = rustix::process::geteuid().is_root();
         if !is_root
             || Command::new("systemd-nspawn")
@@ -73,7 +73,7 @@ impl Machine {
     }
 
     /// Writes a file that the machine has from its next start on.
-    pub(super) fn write(&self, file: &str, text: &str) {
+    pub(crate) fn write(&self, file: &str, text: &str) {
         let path = self.dir.path().join("files").join(file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         #[expect(clippy::disallowed_methods, reason = "the machine is not running")]
@@ -81,12 +81,12 @@ impl Machine {
     }
 
     /// Returns a directory that the machine has in `/volumes`.
-    pub(super) fn volume(&self, name: &str) -> PathBuf {
+    pub(crate) fn volume(&self, name: &str) -> PathBuf {
         self.dir.path().join("volumes").join(name)
     }
 
     /// Boots the machine until it starts `unit`.
-    pub(super) async fn boot(&mut self, unit: &str) {
+    pub(crate) async fn boot(&mut self, unit: &str) {
         let log = fs::File::create(self.dir.path().join("console")).unwrap();
         let started = self
             .sh(BOOT)
@@ -108,7 +108,7 @@ impl Machine {
     }
 
     /// Cuts the power.
-    pub(super) fn power_off(&mut self) {
+    pub(crate) fn power_off(&mut self) {
         let Some(mut unshare) = self.unshare.take() else {
             return;
         };
@@ -123,7 +123,7 @@ impl Machine {
     }
 
     /// Runs commands as root, and returns their output.
-    pub(super) fn run(&self, commands: &str) -> String {
+    pub(crate) fn run(&self, commands: &str) -> String {
         self.try_run(commands).unwrap_or_else(|error| {
             let log =
                 self.try_run("journalctl --no-hostname -o short-precise -u quorate | tail -n 40");
@@ -131,8 +131,15 @@ impl Machine {
         })
     }
 
-    pub(super) fn try_run(&self, commands: &str) -> Result<String, String> {
+    pub(crate) fn try_run(&self, commands: &str) -> Result<String, String> {
         run_in(&self.systemd, commands)
+    }
+
+    /// Runs `quorate` until it succeeds.
+    pub(crate) async fn quorate(&self, arguments: &str) -> String {
+        let command = format!("runuser -u quorate -- quorate {arguments}");
+        let run = wait_for(&command, PATIENCE, async || self.try_run(&command));
+        run.await.unwrap()
     }
 
     fn sh(&self, script: &str) -> Command {
