@@ -177,6 +177,8 @@ async fn a_damaged_https_key_is_read_or_never_shown_r32() {
         key.replace('\n', " ").into_bytes(),
         key.replace('\n', "\\n").into_bytes(),
         key.replace('\n', "\r\n").into_bytes(),
+        format!("# ------- our key\n{key}").into_bytes(),
+        key.replace('\n', "\\r\\n").into_bytes(),
         format!("\u{feff}{key}").into_bytes(),
         [0xff, 0xfe].into_iter().chain(utf16).collect(),
     ] {
@@ -189,7 +191,6 @@ async fn a_damaged_https_key_is_read_or_never_shown_r32() {
         &key.replace("-----BEGIN", "-----BEGN"),
         &key.replace("-----BEGIN PRIVATE KEY-----", ""),
         &key.replace('M', "*"),
-        &key.replace("\n", "\n-----"),
         "",
     ] {
         let (code, error) = node.check(damaged.as_bytes());

@@ -36,6 +36,10 @@ async fn a_tz4_key_needs_its_companion_key() {
         marks.to_string(),
     )
     .unwrap();
+    // Of several copies, the highest counts.
+    let file = wallet.path().join(format!("{CHAIN:.13}_highwatermarks"));
+    fs::rename(&file, file.with_extension("1")).unwrap();
+    fs::write(&file, marks.to_string().replace(":9", ":8")).unwrap();
     a_minute_passes(wallet.path());
     let enroll = format!(
         "enroll --watermarks octez-baker:{} {one}",
@@ -54,6 +58,17 @@ async fn a_tz4_key_needs_its_companion_key() {
     let said = key(&world, &format!("{enroll} --companion {companion} --yes")).await;
     assert_eq!(said.matches("from level 9").count(), 2, "{said}");
     assert!(!said.contains("WARNING"), "{said}");
+
+    for file in [file.with_extension("1"), file] {
+        fs::File::open(file)
+            .unwrap()
+            .set_modified(std::time::UNIX_EPOCH)
+            .unwrap();
+    }
+    says(
+        &key(&world, &enroll).await,
+        "this baker has signed nothing for",
+    );
 
     // Nothing is enrolled if one of two keys is refused.
     let second = format!("enroll --chain {CHAIN}=9 {other}");
@@ -117,13 +132,18 @@ async fn an_edit_shows_what_a_baker_loses() {
 
     let said = edit(&format!("--authorized-key {first} --yes")).await;
     says(&said, &format!("authorized keys, but not {}", first.hash()));
+    says(
+        &key(&world, &format!("enroll {hash} {chains}")).await,
+        &format!("--authorized-key {first}`, because"),
+    );
+    says(&edit("--ballot none").await, "cannot vote");
     let other = format!("edit {} --authorized-key", first.hash());
     says(
         &key(&world, &format!("{other} {second}")).await,
         "different authorized keys",
     );
     assert!(
-        !key(&world, &format!("{other} {first}"))
+        !key(&world, &format!("{other} unencrypted:{first}"))
             .await
             .contains("WARNING")
     );

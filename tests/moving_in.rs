@@ -52,7 +52,7 @@ fn prepare(bakery: &Bakery, variables: &str) {
 
 /// Checks that a reader who has not stopped the old signer gets no further.
 fn refuses_old_signer(bakery: &Bakery) {
-    for old_url in ["$OLD_URL", ""] {
+    for old_url in ["$OLD_URL", "", "unix:/mistyped"] {
         let enroll = format!("(OLD_URL={old_url}\n{})", step("**3. Enroll"));
         bakery.refuses(&enroll, "still answers with");
     }
@@ -117,6 +117,7 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
     bakery.paste(step("**2. Disable"));
     bakery.paste(step("**3. Export"));
     assert_eq!(bakery.attest(1), "514 old");
+    bakery.refuses("quorate key enable $KEY --yes", "still answers with");
     let exported = bakery.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
     assert_eq!(exported.matches("\"level\":513").count(), 2, "{exported}");
 }

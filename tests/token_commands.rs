@@ -196,6 +196,7 @@ async fn a_replaced_copy_request_gets_no_key() {
     let (own, other) = (node.run(&request, "").await, node.run(&request, "").await);
     let fingerprint = own.err.lines().next().unwrap();
     let fingerprint = fingerprint.strip_prefix("fingerprint ").unwrap();
+    let by_phone = fingerprint.to_uppercase().replace('-', " ");
     let send = [
         "key",
         "copy",
@@ -204,7 +205,7 @@ async fn a_replaced_copy_request_gets_no_key() {
         "--keystore",
         "2",
         "--fingerprint",
-        fingerprint,
+        &by_phone,
     ];
     let refused = node.run(&send, &other.out).await;
     assert_eq!(refused.exit, 1, "{refused:?}");
@@ -212,6 +213,8 @@ async fn a_replaced_copy_request_gets_no_key() {
         refused.out.is_empty() && refused.err.contains("nothing was sent"),
         "{refused:?}"
     );
+    let passes = other.err.split_whitespace().nth(1).unwrap();
+    assert!(!refused.err.contains(passes), "{refused:?}");
     let sent = node.run(&send, &own.out).await;
     assert_eq!(sent.exit, 0, "{sent:?}");
 }

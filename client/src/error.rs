@@ -5,7 +5,7 @@ use crate::Endpoint;
 /// A request without a result.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// A node refused the request (any 4xx), or cannot serve it now (500, 503). No other node was
+    /// A node refused the request (any 4xx), or cannot serve it now (500, or 503 of a proxy). No other node was
     /// tried, because the answer is that of the cluster.
     #[error("{node} replied with {status}: {message}")]
     ErrorResponse {

@@ -130,7 +130,7 @@ pub fn json(text: &str) -> Result<&str, String> {
         json = rest.trim_end();
     }
     match json.chars().next() {
-        None => Err("is empty, so its export has failed; export it again".to_owned()),
+        None => Err("is empty, so its export has failed, or its copy; make it again".to_owned()),
         Some('{' | '[') => Ok(json),
         Some('<') => Err("is a web page, not JSON; export it again".to_owned()),
         Some(_) if json.lines().next().is_some_and(|line| line.contains(',')) => {
@@ -170,12 +170,21 @@ fn home(user: &str) -> Option<PathBuf> {
     entry.split(':').nth(5).map(PathBuf::from)
 }
 
-/// Returns the parser for an argument that is a path. A file may really have `$` in its name.
+/// The same for a path in an argument. A file may really have `$` in its name.
+///
+/// # Errors
+/// Returns an error if only a shell could read the path, or it is empty.
+pub fn argument(typed: &str) -> Result<PathBuf, String> {
+    match path(typed) {
+        Ok(_) if typed.is_empty() => Err("the path is empty; is its variable set?".to_owned()),
+        Err(_) if Path::new(typed).exists() => Ok(typed.into()),
+        meant => meant,
+    }
+}
+
+/// Returns the parser for an argument that is a path.
 pub fn path_argument() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|typed| match typed.to_str().map(path) {
-        Some(meant) if meant.is_ok() || !typed.exists() => meant,
-        Some(_) | None => Ok(typed),
-    })
+    PathBufValueParser::new().try_map(|typed| typed.to_str().map(argument).unwrap_or(Ok(typed)))
 }
 
 /// Returns the first variable of a shell in a text, such as `$HOME`.

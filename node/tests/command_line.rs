@@ -309,6 +309,7 @@ fn a_secret_in_the_wrong_place_is_not_printed_r32() {
     };
     hidden(&["key", "import", secret]);
     hidden(&["key", "enroll", secret]);
+    hidden(&["key", "enroll", "--head", &format!("htp://me:{PASSWORD}@a")]);
     for text in [
         PASSWORD.to_owned(),
         format!("\"{PASSWORD}\""),
@@ -334,6 +335,7 @@ fn a_pasted_key_may_have_several_lines() {
     let (key, text) = (secret.public_key(), secret.reveal().to_string());
     let encrypted = secret.encrypt(b"typed").unwrap();
     for typed in [
+        format!("\n\"name\": \"a\",\n\"value\": \"{text}\"\n"),
         format!("Hash: tz1\nPublic Key: {key}\nSecret Key: {encrypted}\ntyped\n"),
         format!("{}\n{}\n", &text[..40], &text[40..]),
         format!(

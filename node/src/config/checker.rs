@@ -176,6 +176,7 @@ impl<'a> Checker<'a> {
             return Ok(());
         }
         self.errors.sort_by_key(|error| error.line);
+        self.errors.dedup();
         Err(Diagnostics {
             file: self.file.to_owned(),
             errors: std::mem::take(&mut self.errors),

@@ -225,12 +225,16 @@ fn pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
         invalid(format!("{error}; {next}"))
     })?;
     let mut lines = Zeroizing::new(String::with_capacity(text.len().saturating_mul(2)));
-    for (index, part) in text.split("-----").enumerate() {
-        // The labels, such as `BEGIN CERTIFICATE`, are between the dashes.
-        let is_label = index % 2 == 1;
+    for part in text.split("-----") {
+        let is_label = ["BEGIN ", "END "]
+            .iter()
+            .any(|start| part.starts_with(start));
         match is_label {
             true => lines.extend(["\n-----", part, "-----\n"]),
-            false => lines.extend(part.split("\\n").flat_map(|line| [line, "\n"])),
+            false => lines.extend(
+                part.split("\\n")
+                    .flat_map(|line| [line.trim_end_matches("\\r"), "\n"]),
+            ),
         }
     }
     Ok(lines)

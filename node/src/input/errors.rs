@@ -47,21 +47,18 @@ const SECRET_BYTES_MIN: usize = 16;
 const WORD_BYTES_MAX: usize = 512;
 
 /// Returns an error text without the input that a parser has repeated in it and that may be secret: secret
-/// keys, and texts in the place of something else. People paste a key into the wrong place, or name the wrong file.
+/// keys, passwords in URLs, and values in the place of something else.
+/// People paste a key into the wrong place, or name the wrong file.
 pub fn without_secrets(error: &str) -> String {
-    const REPEATED: &str = "invalid type: string \"";
     let lines = error.split_inclusive('\n').map(|line| {
-        let parts = line
-            .split_once(REPEATED)
-            .zip(line.rsplit_once("\", expected "));
-        match parts {
-            Some(((before, _), (_, after))) => {
-                format!("{before}invalid type: string, expected {after}")
-            }
-            None => line.to_owned(),
-        }
+        let line = cut(line, "invalid type: string", ", expected ");
+        cut(&line, "invalid type: integer", ", expected ")
     });
     let error: String = lines.collect();
+    let error: String = error
+        .split_inclusive(char::is_whitespace)
+        .map(|word| cut(word, "://", "@"))
+        .collect();
     let is_end = |c: char| !c.is_ascii_alphanumeric();
     let words = error.split_inclusive(is_end).flat_map(|piece| {
         let (word, end) = piece.split_at(piece.trim_end_matches(is_end).len());
@@ -72,4 +69,15 @@ pub fn without_secrets(error: &str) -> String {
         }
     });
     words.collect()
+}
+
+/// Leaves out everything between the first `start` and the last `end`.
+fn cut(text: &str, start: &str, end: &str) -> String {
+    let parts = text
+        .split_once(start)
+        .and_then(|(before, rest)| Some((before, rest.rsplit_once(end)?.1)));
+    parts.map_or_else(
+        || text.to_owned(),
+        |(before, after)| [before, start, end, after].concat(),
+    )
 }

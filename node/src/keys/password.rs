@@ -23,7 +23,7 @@ pub const PASSWORD_BYTES_MAX: usize = 4_096;
 /// A password. It is cleared on drop, and never printed.
 pub struct Password {
     bytes: Zeroizing<Vec<u8>>,
-    /// How versions before 0.2 read the same line: with a byte order mark, for example. They have
+    /// How versions before 0.3 read the same line: with a byte order mark, for example. They have
     /// encrypted keys with it.
     earlier: Option<Zeroizing<Vec<u8>>>,
 }
@@ -34,8 +34,7 @@ impl Password {
     /// # Errors
     /// Returns an error if the line is empty.
     pub fn first_line(bytes: &[u8], source: &str) -> Result<Self, ExitError> {
-        let decoded = input::decode(bytes);
-        let decoded = decoded.map_err(|what| no_password(format!("{source} {what}")))?;
+        let decoded = decode(bytes);
         let line = lines(&decoded).next().unwrap_or_default();
         let earlier = lines(bytes).next().filter(|earlier| *earlier != line);
         match line.is_empty() {
@@ -52,10 +51,10 @@ impl Password {
     /// # Errors
     /// Returns an error if there is none.
     pub fn all_lines(bytes: &[u8], source: &str) -> Result<Vec<Self>, ExitError> {
-        let decoded = input::decode(bytes);
-        let decoded = decoded.map_err(|what| no_password(format!("{source} {what}")))?;
-        let lines = lines(&decoded).filter(|line| !line.is_empty());
-        let passwords: Vec<Self> = lines.map(Self::new).collect();
+        let decoded = decode(bytes);
+        let others = lines(&decoded).skip(1).filter(|line| !line.is_empty());
+        let first = Self::first_line(bytes, source).into_iter();
+        let passwords: Vec<Self> = first.chain(others.map(Self::new)).collect();
         match passwords.is_empty() {
             true => Err(no_password(format!("{source} is empty"))),
             false => Ok(passwords),
@@ -99,6 +98,11 @@ impl Password {
             () => None,
         }
     }
+}
+
+/// Converts a saved text. A password may have any bytes, also those that start a compressed file.
+fn decode(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
+    input::decode(bytes).unwrap_or_else(|_no_text| Zeroizing::new(bytes.to_vec()))
 }
 
 /// Returns the lines, which may end as on Windows.

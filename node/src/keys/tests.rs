@@ -253,6 +253,16 @@ fn a_password_is_the_same_however_it_was_saved_r34() {
     assert!(what.contains("a space at its end"), "{what}");
 }
 
+#[test]
+fn a_password_may_look_like_another_kind_of_file_r34() {
+    for password in ["BZh91AY", "a\0b", "a\0b\0"] {
+        let keys = TestKeys::new();
+        keys.write(&keys.password(), password, 0o600);
+        keys.key(Curve::Ed25519, password);
+        keys.load().unwrap();
+    }
+}
+
 /// R28. An HSM counts wrong PINs, and nobody sees these characters.
 #[test]
 fn a_pin_with_something_unseen_is_not_tried_r28() {

@@ -2,7 +2,7 @@
 
 use raft_store::command::OperatorCommand;
 use raft_store::state::{EnrolledKey, KeyRole, State};
-use tezos::{Curve, Kind};
+use tezos::{Curve, Kind, OperationName};
 
 use super::plan;
 use crate::admin::KeyReports;
@@ -17,6 +17,7 @@ pub fn of<'a>(
         [
             missing_companions(&enabled),
             other_authorized_keys(&enabled),
+            half_ballots(&enabled),
             dropped_chains(now, state),
         ]
         .concat()
@@ -49,7 +50,8 @@ fn missing_companions(keys: &[&EnrolledKey]) -> Vec<String> {
     vec![format!(
         "no companion key is enrolled for {which}. Without it, a tz4 baker loses most attestations. Import it too, \
          and enroll both keys together: `quorate key enroll KEY --companion tz4...`. If KEY is already enrolled, run \
-         `quorate key enroll tz4... --role companion`"
+         `quorate key enroll tz4... --role companion --chain CHAIN=LEVEL`, with the level after the last one that the \
+         old signer has signed"
     )]
 }
 
@@ -86,6 +88,15 @@ fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
         ));
     }
     warnings
+}
+
+fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
+    let half = keys
+        .iter()
+        .filter(|key| key.operations.contains(&OperationName::Ballot) == key.ballots.is_empty());
+    let advice = "it needs both `--operation ballot` and `--ballot yay,nay,pass`";
+    half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash()))
+        .collect()
 }
 
 fn dropped_chains(now: &KeyReports, state: &State) -> Vec<String> {

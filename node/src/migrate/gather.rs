@@ -64,6 +64,7 @@ pub fn gather(
     let certain = highest_levels(sources, by_hand);
     let names: Vec<String> = keys.iter().map(ToString::to_string).collect();
     let mut used = Vec::new();
+    let mut kinds: BTreeMap<_, BTreeSet<Kind>> = BTreeMap::new();
     for (source, entries) in sources {
         let is_own = |entry: &&ForeignWatermark| names.contains(&entry.key);
         let (own, others): (Vec<_>, Vec<_>) = entries.iter().partition(is_own);
@@ -76,6 +77,7 @@ pub fn gather(
                     gathered.lines.push(format!("found {entry}"));
                     let at = LevelRound::new(level, round.unwrap_or(Round::MAX));
                     used.push(((chain, kind), at));
+                    kinds.entry((chain, &entry.key)).or_default().insert(kind);
                 }
                 Ok(Checked::Replaced(why)) => gathered.lines.push(format!(
                     "ignored {entry}: {why}; using the one entered by hand"
@@ -94,7 +96,10 @@ pub fn gather(
             round: (round != Round::MAX).then_some(round),
         });
     }
-    gathered.add_missing_kinds(&highest(levels));
+    gathered.add_missing_kinds(&highest(levels), |chain, kind| {
+        let mut of_chain = kinds.iter().filter(|((other, _), _)| *other == chain);
+        covers(by_hand, chain, kind) || of_chain.all(|(_, found)| found.contains(&kind))
+    });
     errors.extend(unlisted_chains(&gathered.imports, chains));
     match errors.is_empty() {
         true => Ok(gathered),
@@ -164,10 +169,7 @@ fn check(
                 None => "no block has that level".to_owned(),
                 Some(_) => "no block has that round".to_owned(),
             });
-            let replaces = |import: &ImportedWatermark| {
-                import.chain == chain && import.kind.is_none_or(|one| one == kind)
-            };
-            if by_hand.iter().any(replaces) {
+            if covers(by_hand, chain, kind) {
                 return Ok(Checked::Replaced(why));
             }
             Err(invalid(format!(
@@ -177,6 +179,11 @@ fn check(
             )))
         }
     }
+}
+
+fn covers(imports: &[ImportedWatermark], chain: ChainId, kind: Kind) -> bool {
+    let mut imports = imports.iter();
+    imports.any(|import| import.chain == chain && import.kind.is_none_or(|one| one == kind))
 }
 
 /// Returns the highest level of each chain that was certainly not misread.
@@ -193,15 +200,16 @@ fn highest_levels(
 }
 
 impl Gathered {
-    /// Adds a watermark for each kind that a chain of the files has none for. `levels` has the highest
+    /// Adds a watermark for each kind that a key has none for on a chain. `levels` has the highest
     /// level of each chain.
-    fn add_missing_kinds(&mut self, levels: &BTreeMap<ChainId, Level>) {
+    fn add_missing_kinds(
+        &mut self,
+        levels: &BTreeMap<ChainId, Level>,
+        has: impl Fn(ChainId, Kind) -> bool,
+    ) {
         for (chain, level) in levels {
             for kind in Kind::ALL {
-                let has = |import: &ImportedWatermark| {
-                    import.chain == *chain && import.kind.is_none_or(|one| one == *kind)
-                };
-                if self.imports.iter().any(has) {
+                if has(*chain, *kind) {
                     continue;
                 }
                 self.lines.push(format!(

@@ -36,7 +36,8 @@ const BASE58: &str = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz
 /// they are.
 #[must_use]
 pub fn chain_of(name: &str) -> Option<ChainId> {
-    let start = name.strip_suffix(ENDING)?;
+    // A second copy, such as `..._highwatermarks (1)`, may be the newer one. A temporary file may be incomplete.
+    let (start, _) = name.split_once(ENDING).filter(|_| !name.ends_with("tmp"))?;
     let pairs = BASE58
         .chars()
         .flat_map(|first| BASE58.chars().map(move |second| (first, second)));

@@ -1,5 +1,8 @@
 //! Tests the policy of a key, which is checked in the order of octez-signer.
 
+#[path = "authorized_keys.rs"]
+mod authorized_keys;
+
 use raft_store::command::{Advance, Enrollment, OperatorCommand, Refusal};
 use raft_store::policy::{self, PolicyDecision, ProveRequest, Request, Requester};
 use raft_store::state::KeyRole;
@@ -198,104 +201,6 @@ fn only_listed_kinds_chains_and_operations_are_allowed() {
         Refusal::BallotNotAllowed {
             ballot: Ballot::Nay
         }
-    );
-}
-
-#[test]
-fn only_requests_of_authorized_clients_are_allowed() {
-    let clients = [tz1(), SecretKey::generate(Curve::P256).unwrap()];
-    let authorized = clients
-        .iter()
-        .map(|client| client.public_key().clone())
-        .collect();
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            authorized_keys: authorized,
-            ..enrollment()
-        },
-    );
-    let bytes = attestation(Curve::Ed25519, 0x13, 21);
-    let signed_by = |client: &SecretKey, key: &PublicKey, bytes: &[u8]| {
-        let signed = authentication::authentication_message(&key.hash(), bytes);
-        Request {
-            authentication: Some(client.sign(&signed).to_string()),
-            ..baker.request(attestation(Curve::Ed25519, 0x13, 21))
-        }
-    };
-    assert_eq!(
-        baker.refused(&baker.request(bytes.clone())),
-        Refusal::NotAuthenticated
-    );
-    for client in &clients {
-        baker.allowed(&signed_by(client, &baker.key, &bytes));
-    }
-    let stranger = tz1();
-    for wrong in [
-        signed_by(&stranger, &baker.key, &bytes),
-        signed_by(&clients[0], stranger.public_key(), &bytes),
-        signed_by(
-            &clients[0],
-            &baker.key,
-            &attestation(Curve::Ed25519, 0x12, 20),
-        ),
-        Request {
-            authentication: Some("edsigtXomBK".to_owned()),
-            ..baker.request(bytes.clone())
-        },
-    ] {
-        assert_eq!(baker.refused(&wrong), Refusal::BadAuthentication);
-    }
-}
-
-/// Octez signs with a random nonce for P-256, so every second signature has a high s.
-#[test]
-fn an_authentication_may_have_a_high_s() {
-    let client = SecretKey::generate(Curve::P256).unwrap();
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            authorized_keys: vec![client.public_key().clone()],
-            ..enrollment()
-        },
-    );
-    let bytes = attestation(Curve::Ed25519, 0x13, 21);
-    let signed = authentication::authentication_message(&baker.key.hash(), &bytes);
-    let low = client.sign(&signed);
-    let (r, s) = low.as_raw().split_at(32);
-    // The order of the group minus s.
-    let order = hex::decode("ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551");
-    let mut high = order.unwrap();
-    let mut borrowed = false;
-    for (digit, minus) in high.iter_mut().zip(s).rev() {
-        let (first, one) = digit.overflowing_sub(u8::from(borrowed));
-        let (second, two) = first.overflowing_sub(*minus);
-        (*digit, borrowed) = (second, one || two);
-    }
-    let high = Signature::from_raw(Curve::P256, &[r, &high].concat()).unwrap();
-    assert_ne!(high, low);
-    for signature in [low, high] {
-        baker.allowed(&Request {
-            authentication: Some(signature.to_string()),
-            ..baker.request(bytes.clone())
-        });
-    }
-}
-
-#[test]
-fn the_message_is_checked_before_the_authentication() {
-    let authorized = vec![tz1().public_key().clone()];
-    let baker = Baker::new(
-        &tz1(),
-        Enrollment {
-            authorized_keys: authorized,
-            ..enrollment()
-        },
-    );
-    let name = OperationName::Ballot;
-    assert_eq!(
-        baker.refused(&baker.request(ballot(0))),
-        Refusal::OperationNotAllowed { name }
     );
 }
 

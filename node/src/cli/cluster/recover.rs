@@ -1,6 +1,5 @@
 //! `quorate cluster recover`: lets a new cluster sign with the keys of one that lost its majority.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use raft_store::command::{Enrollment, OperatorCommand};
@@ -101,20 +100,18 @@ impl Args {
     }
 
     async fn enrollments(&self, old: &OldCluster) -> Result<Vec<Enrollment>, ExitError> {
-        let mut heads = BTreeMap::new();
+        let mut heads = Vec::new();
         for node in &self.head {
             // The text names the option of `quorate key enroll`.
             let head = node.head().await.map_err(|error| {
                 let what = error.what.replace("`--chain ", "`--first-level ");
                 ExitError::new(error.exit, what)
             });
-            let (chain, level) = head?;
-            // Of two octez-nodes, one may be behind.
-            let highest = heads.entry(chain).or_insert(level);
-            *highest = level.max(*highest);
+            heads.push(head?);
         }
         old.enrollments(FirstLevels {
-            heads,
+            // Of two octez-nodes, one may be behind.
+            heads: migrate::highest(heads),
             given: self.first_level.clone(),
             margin: self.margin,
         })

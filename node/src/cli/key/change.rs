@@ -68,19 +68,24 @@ impl Edit {
             for line in describe::edit(enrolled, &edit) {
                 output::note(&line);
             }
-            let lost = lost(enrolled, &edit).join(" ");
-            if !lost.is_empty() {
-                output::note(&format!(
-                    "warning: this takes away `{lost}`, because an option replaces the whole list. To keep \
-                     them, repeat them in the command"
-                ));
-            }
+            warn_of_losses(enrolled, &edit);
             OperatorCommand::Edit {
                 key,
                 generation,
                 edit: Box::new(edit),
             }
         })
+    }
+}
+
+/// Says what a new policy takes away.
+pub(super) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
+    let lost = lost(enrolled, edit).join(" ");
+    if !lost.is_empty() {
+        output::note(&format!(
+            "WARNING: this takes away `{lost}`, because it replaces whole lists. To keep them, repeat them in the \
+             command"
+        ));
     }
 }
 

@@ -10,9 +10,14 @@ use raft_store::command::ImportedWatermark;
 use raft_store::state::Chains;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
+use super::super::output;
 use super::signer_files::{self, SignerFile};
+use crate::admin::duration;
 use crate::input;
 use crate::migrate::{self, Content, ForeignWatermark, Gathered};
+
+/// The age from which on the file of a baker is probably the wrong one.
+const STALE_S: u64 = 3600;
 
 /// The value of one `--watermarks`.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -44,7 +49,7 @@ impl FromStr for WatermarkSource {
         if let Some((name, path)) = text.split_once(':')
             && let Ok(layout) = <Layout as ValueEnum>::from_str(name, false)
         {
-            return input::path(path).map(|path| Self::Files(layout, path));
+            return input::argument(path).map(|path| Self::Files(layout, path));
         }
         typed(text).map(Self::ByHand)
     }
@@ -131,7 +136,10 @@ pub(super) fn gather(
     }
     match tables.is_empty() {
         true => errors.extend(not_exported),
-        false => errors.extend(missing_rows(&tables, keys, &by_hand)),
+        false => errors.extend(
+            keys.iter()
+                .flat_map(|key| missing_rows(&tables, *key, &by_hand)),
+        ),
     }
     if !errors.is_empty() {
         return Err(errors.join("\n"));
@@ -145,10 +153,10 @@ pub(super) fn gather(
 /// export can be in several files.
 fn missing_rows(
     tables: &[ForeignWatermark],
-    keys: &[PublicKeyHash],
+    key: PublicKeyHash,
     by_hand: &[ImportedWatermark],
 ) -> Vec<String> {
-    let is_own = |row: &&ForeignWatermark| keys.iter().any(|key| row.key == key.to_string());
+    let is_own = |row: &&ForeignWatermark| row.key == key.to_string();
     let own: Vec<_> = tables.iter().filter(is_own).collect();
     let chains: BTreeSet<&str> = own.iter().map(|row| row.chain.as_str()).collect();
     let all = chains
@@ -165,7 +173,7 @@ fn missing_rows(
         let levels = own.iter().filter(|row| row.chain == chain);
         let level = levels.map(|row| row.level).max().unwrap_or_default();
         format!(
-            "the table has no {kind} watermark on {chain}. If it was exported into several files, name all of them, or \
+            "the table has no {kind} watermark of {key} on {chain}. If it was exported into several files, name all of them, or \
              their directory. If there never was one, add `--watermarks {kind}:{chain}={level}`"
         )
     });
@@ -180,48 +188,58 @@ impl Layout {
         chains: Option<&Chains>,
         now: SystemTime,
     ) -> Result<Content, String> {
-        let watermarks =
-            match self {
-                Self::Octez => {
-                    let files = signer_files::of_octez(path, now)?;
-                    migrate::all(files.iter().map(|(kind, file)| {
+        let watermarks = match self {
+            Self::Octez => {
+                let files = signer_files::of_octez(path, now)?;
+                migrate::all(
+                    files.iter().map(|(kind, file)| {
                         migrate::octez::watermarks(&file.name, *kind, &file.text)
-                    }))
+                    }),
+                )
+            }
+            Self::Signatory => {
+                let files = signer_files::of_signatory(path, now)?;
+                migrate::all(files.iter().map(|(chain, file)| {
+                    migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
+                }))
+            }
+            Self::OctezBaker => {
+                let files = signer_files::of_octez_baker(path, now)?;
+                let ages = files.iter().map(|(_, file)| file.age_s(now));
+                if let Some(age_s) = ages.min().filter(|age_s| *age_s > STALE_S) {
+                    output::note(&format!(
+                        "WARNING: {}: this baker has signed nothing for {}. If the key has signed since then, this is \
+                             an old copy or another wallet; use the right one, or `--head`",
+                        path.display(),
+                        duration(age_s)
+                    ));
                 }
-                Self::Signatory => {
-                    let files = signer_files::of_signatory(path, now)?;
-                    migrate::all(files.iter().map(|(chain, file)| {
-                        migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
-                    }))
-                }
-                Self::OctezBaker => {
-                    let files = signer_files::of_octez_baker(path, now)?;
-                    migrate::all(files.iter().map(|(chain, file)| {
-                        migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
-                    }))
-                }
-                Self::DynamoDb if path.is_dir() => {
-                    let files = signer_files::of_table(path)?;
-                    let contents = files.iter().map(|file| {
-                        match migrate::content(&file.name, &file.text, keys)? {
-                            Content::Rows(rows) => Ok(rows),
-                            Content::Table { export } => Err(format!(
-                                "{}: the high watermarks are in a table; run `{export}`",
-                                file.name
-                            )),
-                        }
-                    });
-                    migrate::all(contents)
-                }
-                Self::DynamoDb => {
-                    let file = SignerFile::read(path)?;
-                    return migrate::content(&file.name, &file.text, keys);
-                }
-                Self::Quorate => {
-                    let SignerFile { name, text, .. } = SignerFile::read(path)?;
-                    migrate::quorate::watermarks(&name, &text, keys, chains).map(|rows| vec![rows])
-                }
-            };
+                migrate::all(files.iter().map(|(chain, file)| {
+                    migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
+                }))
+            }
+            Self::DynamoDb if path.is_dir() => {
+                let files = signer_files::of_table(path)?;
+                let contents = files.iter().map(|file| {
+                    match migrate::content(&file.name, &file.text, keys)? {
+                        Content::Rows(rows) => Ok(rows),
+                        Content::Table { export } => Err(format!(
+                            "{}: the high watermarks are in a table; run `{export}`",
+                            file.name
+                        )),
+                    }
+                });
+                migrate::all(contents)
+            }
+            Self::DynamoDb => {
+                let file = SignerFile::read(path)?;
+                return migrate::content(&file.name, &file.text, keys);
+            }
+            Self::Quorate => {
+                let SignerFile { name, text, .. } = SignerFile::read(path)?;
+                migrate::quorate::watermarks(&name, &text, keys, chains).map(|rows| vec![rows])
+            }
+        };
         Ok(Content::Rows(watermarks?.concat()))
     }
 }

@@ -77,7 +77,7 @@ impl fmt::Display for OldSigner {
     }
 }
 
-/// Checks that none of these signers has one of the keys. Without an address, it asks the usual ports of this machine.
+/// Checks that none of these signers has one of the keys, and none at the usual ports of this machine.
 ///
 /// # Errors
 /// Returns an error if a signer has a key, or if a named one gives no clear answer.
@@ -89,12 +89,9 @@ pub(super) async fn check_off(
     let usual = USUAL
         .iter()
         .flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
-    let signers = match named {
-        _ if keys.is_empty() => Vec::new(),
-        [] => usual.filter_map(|address| address.parse().ok()).collect(),
-        named => named.to_vec(),
-    };
-    for signer in signers {
+    let usual = usual.filter_map(|address| address.parse().ok());
+    let others: Vec<OldSigner> = usual.filter(|signer| !named.contains(signer)).collect();
+    for signer in named.iter().chain(&others).filter(|_| !keys.is_empty()) {
         let what = match signer.find(keys, now).await {
             Ok(None) => continue,
             Ok(Some(key)) => format!(
@@ -103,7 +100,7 @@ pub(super) async fn check_off(
                  `systemctl --user disable --now octez-signer`"
             ),
             // Any program may use one of the usual ports.
-            Err(why) if named.is_empty() => {
+            Err(why) if !named.contains(signer) => {
                 output::note(&format!(
                     "warning: {signer} {why}; if that is your old signer, stop it"
                 ));
@@ -132,12 +129,18 @@ impl OldSigner {
         }
         for key in keys {
             let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
-            // This cluster answers with its disabled keys too, and may have the port of the old signer.
+            // This cluster answers with its disabled keys too, and may have the port of the old signer. Another
+            // cluster looks the same.
             if has.ok_or("does not say which keys it has")?
                 && !(now.enrolled(*key).is_some() && self.is_quorate().await)
             {
                 return Ok(Some(*key));
             }
+        }
+        if !self.is_quorate().await {
+            output::note(&format!(
+                "note: something listens at {self}, without the key. If that is a signer whose device is away, stop it"
+            ));
         }
         Ok(None)
     }

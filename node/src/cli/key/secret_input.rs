@@ -61,6 +61,9 @@ impl SecretInput {
                 ))
             })
         };
+        if let Some(dir) = self.file.as_mut().filter(|path| path.is_dir()) {
+            dir.push("secret_keys");
+        }
         self.opened = Opened {
             file: self.file.as_ref().map(open).transpose()?,
             password_file: self.password_file.as_ref().map(open).transpose()?,
@@ -133,14 +136,19 @@ impl SecretInput {
             let tried = passwords.iter().skip(1);
             let unseen = tried.filter_map(Password::unseen).next();
             let next = match (&self.password_file, unseen) {
-                (Some(path), None) => format!("correct the password in {}", path.display()),
+                (Some(path), None) => format!(
+                    "correct the password in {}, and save it as UTF-8",
+                    path.display()
+                ),
                 (Some(path), Some(what)) => {
                     format!("a password in {} has {what}; remove that", path.display())
                 }
                 (None, _) => "use `--password-file` or `--ask-password`".to_owned(),
             };
-            let what = match passwords.len() {
-                1 if tries == 0 => "the secret key is encrypted".to_owned(),
+            let what = match self.password_file {
+                None if tries == 0 => {
+                    "the secret key is encrypted, and needs its own password".to_owned()
+                }
                 _ => error.to_string(),
             };
             ExitError::new(Exit::Password, format!("{what}; {next}"))
@@ -155,10 +163,10 @@ fn pasted() -> io::Result<Zeroizing<String>> {
     loop {
         let line = Zeroizing::new(rpassword::prompt_password(question)?);
         text.extend([line.as_str(), "\n"]);
-        if line.is_empty() || !secret_text::continues(&text) {
+        if line.is_empty() && text.len() > 1 || !secret_text::continues(&text) {
             return Ok(text);
         }
-        question = "paste the rest, or press Enter: ";
+        question = "no complete key yet; paste the rest, or press Enter: ";
     }
 }
 

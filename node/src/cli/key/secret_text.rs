@@ -9,7 +9,7 @@ use serde::Deserialize;
 use tezos::{EncryptedSecretKey, ParseError, SecretKey};
 use zeroize::Zeroizing;
 
-use crate::input::starts_secret_key;
+use crate::input::{self, starts_secret_key};
 
 /// A secret key, as octez has it.
 #[derive(Debug)]
@@ -27,6 +27,8 @@ struct Entry<'a> {
     value: Cow<'a, str>,
 }
 
+const DAMAGED: &str = "this is a part of secret_keys, or its JSON is damaged; copy the whole file, or one value without `--name`";
+
 /// More lines than any console makes of one key.
 const PIECES_MAX: usize = 8;
 
@@ -38,6 +40,9 @@ pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
     let entries = entries(text);
     let names = || names(text).join(", ");
     match (entries.as_slice(), name) {
+        // Without all names, the one key that is left may be another one.
+        ([], _) if text.matches("value").count() > 1 => Err(DAMAGED.to_owned()),
+        ([], Some(_)) if text.contains("value") => Err(DAMAGED.to_owned()),
         ([], _) => one_in(text),
         ([one], None) => one_in(&one.value),
         (several, None) => Err(format!(
@@ -45,18 +50,22 @@ pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
             several.len(),
             names()
         )),
-        (some, Some(name)) => match some.iter().find(|entry| entry.name == name) {
-            Some(found) => one_in(&found.value),
-            None => Err(format!(
-                "there is no key with this name; there are: {}",
-                names()
-            )),
-        },
+        (some, Some(name)) => {
+            let mut found = some.iter().filter(|entry| entry.name == name);
+            match (found.next(), found.next()) {
+                (Some(found), None) => one_in(&found.value),
+                _ => Err(format!(
+                    "exactly one key must have this name; there are: {}",
+                    names()
+                )),
+            }
+        }
     }
 }
 
+/// Reads a `secret_keys`, also with the lines of a terminal around it.
 fn entries(text: &str) -> Vec<Entry<'_>> {
-    serde_json::from_str(text).unwrap_or_default()
+    serde_json::from_str(input::json(text).unwrap_or_default()).unwrap_or_default()
 }
 
 /// Returns the names of the keys, if the text is a `secret_keys`.
@@ -64,17 +73,13 @@ pub(super) fn names(text: &str) -> Vec<Cow<'_, str>> {
     entries(text).into_iter().map(|entry| entry.name).collect()
 }
 
-/// Returns whether these are only the first lines of what octez prints or stores.
+/// Returns whether these may be only the first lines of a text with a secret key.
 pub(super) fn continues(text: &str) -> bool {
     let text = text.trim();
     if text.starts_with('[') {
         return !text.ends_with(']');
     }
-    let is_before_key = ["Hash:", "Public Key:", "{"]
-        .iter()
-        .any(|start| text.starts_with(start));
-    let is_in_key = text.split([':', ' ', '"']).any(starts_secret_key);
-    (is_before_key || is_in_key) && one_in(text).is_err()
+    one_in(text).is_err()
 }
 
 /// Returns the one secret key in a text without names.

@@ -47,6 +47,13 @@ impl SignerFile {
         })
     }
 
+    /// Returns how many seconds ago it was changed.
+    pub(super) fn age_s(&self, now: SystemTime) -> u64 {
+        now.duration_since(self.changed)
+            .unwrap_or_default()
+            .as_secs()
+    }
+
     /// Checks that its program, the old signer or the baker, no longer writes this file.
     ///
     /// # Errors
@@ -67,8 +74,8 @@ impl SignerFile {
             false => String::new(),
         };
         Err(format!(
-            "{name}: changed {changed}, so {program} may still run. Stop it, {touch}wait a minute, and try again. Two \
-             signers with one key can sign two blocks"
+            "{name}: changed {changed}, so {program} may still run. Stop it, {touch}wait a minute, and try again. A copy \
+             must be made after it has stopped"
         ))
     }
 }
@@ -143,7 +150,7 @@ pub(super) fn of_octez_baker(
     let files: Vec<_> = files.collect();
     if files.is_empty() {
         return Err(format!(
-            "{}: has no file such as NetXdQprcVkpa_highwatermarks; use the wallet of octez-baker (its --base-dir, by default \
+            "{}: found no file with a name such as NetXdQprcVkpa_highwatermarks; use the wallet of octez-baker (its --base-dir, by default \
              ~/.tezos-client of its user)",
             path.display()
         ));

@@ -53,3 +53,23 @@ fn keys_that_move_together_get_the_highest_watermarks() {
     let alone = gather(&[("f".to_owned(), found)], &both[..1], &[], None).unwrap();
     assert_eq!(gathered.imports, alone.imports);
 }
+
+#[test]
+fn the_block_of_one_key_does_not_stand_for_another_r42() {
+    let keys = [
+        "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx",
+        "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU",
+    ];
+    let mark = |key, level| serde_json::json!({ "delegate": key, "highwatermark": { "level": level, "round": 0 } });
+    let votes = keys.map(|key| mark(key, 9));
+    let text = serde_json::json!({ "blocks": [mark(keys[0], 3)], "preattestations": votes, "attestations": votes });
+    let found = octez_baker::watermarks("a", ChainId::MAINNET, &text.to_string()).unwrap();
+    let keys = keys.map(|key| key.parse().unwrap());
+    let imports = gather(&[("a".to_owned(), found)], &keys, &[], None)
+        .unwrap()
+        .imports;
+    let blocks = imports
+        .iter()
+        .filter(|import| import.kind == Some(Kind::Block));
+    assert_eq!(blocks.map(|import| import.level.get()).max(), Some(9));
+}

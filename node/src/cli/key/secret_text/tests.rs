@@ -77,3 +77,25 @@ fn a_text_without_a_secret_key_says_where_the_key_is() {
         assert!(text.is_empty() || !error.contains(text), "{error}");
     }
 }
+
+#[test]
+fn a_name_never_selects_another_key() {
+    let entry = |name: &str, value: &str| format!(r#"{{ "name": "{name}", "value": "{value}" }}"#);
+    let payout = entry(
+        "payout",
+        "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh",
+    );
+    let baker = entry("baker", "ledger://a");
+    for (text, expected) in [
+        (
+            format!("$ cat secret_keys\n[ {payout}, {baker} ]"),
+            "in a device",
+        ),
+        (format!("[ {payout},\u{a0}{baker} ]"), "damaged"),
+        (format!("[ {payout}, {{ \"name\": \"baker\","), "damaged"),
+        (format!("[ {baker}, {baker} ]"), "exactly one"),
+    ] {
+        let error = found(&text, Some("baker")).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
