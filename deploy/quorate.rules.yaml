@@ -146,7 +146,8 @@ groups:
 
       - alert: QuorateKeyMissing
         expr: quorate_keys_usable < quorate_keys_enabled
-        for: 2m
+        # Long enough for a node that starts to open its HSM.
+        for: 15s
         labels: { severity: ticket }
         annotations:
           summary: Node {{ $labels.instance }} cannot sign with all keys

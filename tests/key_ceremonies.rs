@@ -1,4 +1,4 @@
-//! Runs the commands of docs/keys.md with three SoftHSM tokens.
+//! Copies, imports and seals keys with three SoftHSM tokens.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use node::dev::process::NodeProcess;
 use tezos::{Curve, Kind, PublicKey};
 use tokio::process::Command;
 
-use crate::page::{Ceremony, PASSWORD, PIN};
+use crate::ceremony::{Ceremony, PASSWORD, PIN};
 use crate::stopped_node::softhsm;
 use crate::world::{CHAIN, Outcome, PATIENCE, World, quorate};
 
@@ -33,7 +33,7 @@ fn files(dir: &Path, all: &mut Vec<PathBuf>) {
 }
 
 #[tokio::test]
-async fn the_commands_in_keys_md_give_four_keys_to_three_nodes() {
+async fn three_nodes_with_hsms_get_four_keys() {
     let Some(module) = softhsm() else { return };
     let mut world = World::of(&[Curve::Ed25519]).await;
     let ceremony = Ceremony::new(&world);

@@ -29,6 +29,9 @@ exec setpriv --pdeathsig KILL unshare --mount --pid --fork --kill-child --mount-
 		--boot -- --unit="$UNIT"'
 "#;
 
+/// The shell of a person who follows a page. It keeps its variables and functions in `/shell`, and continues after errors.
+const SHELL: &str = "cd; . /shell; trap '{ export -p; declare -f; } >/shell' EXIT; set -au\n";
+
 /// Removes the control groups of `$NAME`.
 const CLEAN_UP: &str = r#"find /sys/fs/cgroup -depth -type d -path "*/$NAME*" -exec rmdir {} +"#;
 
@@ -140,6 +143,24 @@ impl Machine {
         let command = format!("runuser -u quorate -- quorate {arguments}");
         let run = wait_for(&command, PATIENCE, async || self.try_run(&command));
         run.await.unwrap()
+    }
+
+    /// Pastes commands into root's shell.
+    pub(crate) fn try_paste(&self, commands: &str) -> Result<String, String> {
+        fs::write(self.volume("pasted"), [SHELL, commands].concat()).unwrap();
+        self.try_run("env -i HOME=/root PATH=/usr/sbin:/usr/bin bash /volumes/pasted 2>&1")
+    }
+
+    #[track_caller]
+    pub(crate) fn paste(&self, commands: &str) -> String {
+        self.try_paste(commands)
+            .unwrap_or_else(|said| panic!("{commands}: {said}"))
+    }
+
+    #[track_caller]
+    pub(crate) fn refuses(&self, commands: &str, why: &str) {
+        let said = self.try_paste(commands).unwrap_err();
+        assert!(said.contains(why), "{said}");
     }
 
     fn sh(&self, script: &str) -> Command {

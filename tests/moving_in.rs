@@ -6,16 +6,13 @@ use serde_json::json;
 use tezos::{Curve, SecretKey, Signature};
 
 use self::bakery::Bakery;
-use crate::page::shell_blocks;
+use crate::page::{block_after, shell_blocks};
 
 const WALLET: &str = "var/tezos/.tezos-client";
 
 /// Returns the first block of `docs/migrate.md` after these words.
 fn step(words: &str) -> &'static str {
-    let (_, rest) = include_str!("../docs/migrate.md")
-        .split_once(words)
-        .unwrap();
-    shell_blocks(rest).first().unwrap()
+    block_after(include_str!("../docs/migrate.md"), words)
 }
 
 /// Creates a key. Returns its hash too.
@@ -136,7 +133,7 @@ async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
     );
     bakery.wallet("home/alice/.tezos-signer", &[local("baker", &baker)]);
     let authorized = json!([{ "name": "auth", "value": auth.public_key() }]);
-    bakery.0.write(
+    bakery.write(
         "home/alice/.tezos-signer/authorized_keys",
         &authorized.to_string(),
     );

@@ -70,7 +70,7 @@ impl Shimmed {
 
     /// Waits until every node knows that all nodes can sign with all keys. Before that, a leader
     /// without its token does not transfer leadership.
-    async fn wait_for_hellos(&self) {
+    pub(crate) async fn wait_for_hellos(&self) {
         let cluster = &self.world.cluster;
         for asked in 1..=3 {
             let heard = wait_for("what each node can sign", PATIENCE, || async {

@@ -63,7 +63,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     let seal = ["key", "seal"];
     let first = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
-    assert!(first.err.contains("created the AES key"), "{first:?}");
+    assert!(first.err.contains("created the sealing key"), "{first:?}");
     let path = node.sealed(&secret);
     assert_eq!(
         fs::metadata(&path).unwrap().permissions().mode() & 0o777,
@@ -72,7 +72,7 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
     let before = read(&path);
     let again = node.run(&seal, &spelt(&secret)).await;
     assert_eq!(again.exit, 0, "{again:?}");
-    assert!(!again.err.contains("created the AES key"), "{again:?}");
+    assert!(!again.err.contains("created the sealing key"), "{again:?}");
     assert_ne!(read(&path), before);
 
     // A file that does not open may be the only copy of a key.
@@ -259,4 +259,41 @@ async fn token_options_are_an_error_without_a_token() {
         assert!(refused.err.contains(says), "{words:?}: {refused:?}");
         assert!(refused.out.is_empty(), "{words:?}: {refused:?}");
     }
+}
+
+/// R34. OpenSSL writes this file, so the test fails if format 2 changes.
+#[tokio::test]
+async fn a_sealed_file_of_format_2_opens_r34() {
+    let Some(mut node) = StoppedNode::new().await else {
+        return;
+    };
+    let no_aes = FaultAction::Return("CKR_FUNCTION_FAILED".into());
+    node.shim()
+        .add("no-aes", &FaultRule::new("C_GenerateKey", no_aes));
+    let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
+    let (key, text) = (secret.public_key(), secret.reveal());
+    assert_eq!(node.run(&["key", "seal"], &text).await.exit, 0);
+    let script = r#"
+        pkcs11-tool --module "$1" --read-object --type pubkey --label quorate-seal --output-file rsa.der >&2
+        { printf 'quorate sealed 2 %s' "$2" | openssl dgst -sha256 -binary; printf %s "$3"; } |
+            openssl pkeyutl -encrypt -pubin -keyform DER -inkey rsa.der -pkeyopt rsa_padding_mode:oaep"#;
+    let encrypted = std::process::Command::new("sh")
+        .args(["-ec", script, "sh"])
+        .arg(shim_faults::softhsm().unwrap())
+        .args([&key.hash().to_string(), &*text])
+        .env("SOFTHSM2_CONF", node.path("softhsm2.conf"))
+        .current_dir(node.path(""))
+        .output();
+    let mut golden = serde_json::json!({
+        "format": 2, "public_key": key, "sealing_key": "quorate-seal", "mechanism": "rsa-oaep", "iv": "",
+        "ciphertext": hex::encode(encrypted.unwrap().stdout),
+    });
+    fs::write(node.sealed(&secret), golden.to_string()).unwrap();
+    // The command replaces only a file that opens.
+    let again = node.run(&["key", "seal"], &text).await;
+    assert_eq!(again.exit, 0, "{again:?}");
+    let written: serde_json::Value =
+        serde_json::from_slice(&fs::read(node.sealed(&secret)).unwrap()).unwrap();
+    golden["ciphertext"] = written["ciphertext"].clone();
+    assert_eq!(written, golden);
 }

@@ -23,5 +23,5 @@ mod uri;
 
 pub use error::{HsmError, HsmErrorKind};
 pub use key_copy::{CopyRequest, WrappedKey};
-pub use token::{FoundKey, KeyName, NewKey, Pin, PinState, Token, TokenName};
+pub use token::{FoundKey, KeyName, NewKey, Pin, PinState, SealingMechanism, Token, TokenName};
 pub use uri::{ParseUriError, Uri};

@@ -43,7 +43,7 @@ pub(crate) enum HsmRequest {
     },
     /// Signs the digest in the secret part → `()`, secret part.
     Sign { key: PublicKeyHash },
-    /// Checks that the session and the keys are still valid → `()`.
+    /// Checks the session, and now and then the device and a key → `()`.
     Check,
     /// Initializes a new token. The secret part has the length of the security officer's PIN in one
     /// byte, that PIN, and the user PIN → `Token`.
@@ -70,8 +70,8 @@ pub(crate) enum HsmRequest {
     },
     /// Makes it impossible to copy a key → `NewKey`.
     Lock { name: KeyName },
-    /// Looks for a sealing key → `bool`.
-    HasSealingKey { label: String },
+    /// Looks for a sealing key → `Option<SealingMechanism>`.
+    FindSealingKey { label: String },
     /// Creates a sealing key → `()`.
     CreateSealingKey { label: String },
     /// Encrypts the secret part, bound to a text → `()`, secret part.

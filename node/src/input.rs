@@ -9,7 +9,6 @@ use std::env;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use tezos::typed::trim;
@@ -165,8 +164,10 @@ fn home(user: &str) -> Option<PathBuf> {
     if user.is_empty() {
         return env::home_dir();
     }
-    let entry = Command::new("getent").args(["passwd", "--", user]).output();
-    let entry = String::from_utf8(entry.ok()?.stdout).ok()?;
+    let users = std::fs::read_to_string("/etc/passwd").ok()?;
+    let entry = users
+        .lines()
+        .find(|line| line.split(':').next() == Some(user))?;
     entry.split(':').nth(5).map(PathBuf::from)
 }
 

@@ -1,5 +1,7 @@
 //! A baker's machine with real users, systemd and HAProxy, a node of Quorate, and stand-ins for octez.
 
+use std::ops::Deref;
+
 use serde_json::{Value, json};
 use tezos::SecretKey;
 
@@ -33,24 +35,29 @@ chown quorate /etc/quorate/password
 chmod 600 /etc/quorate/password
 "#;
 
-/// The reader's shell. It keeps its variables and functions, and continues after errors. While it sleeps, the chain grows and files get older.
+/// While the reader sleeps, the chain grows and files get older.
 const SHELL: &str = r#"
-. /shell
 sleep() {
 	echo $(($(cat /chain/level) + $1 / 6)) >/chain/level
 	for file in /var/tezos/.tezos-client/*; do touch -r "$file" -d "-$1 seconds" "$file"; done
 }
-trap '{ export -p; declare -f; } >/shell' EXIT
-set -au
 "#;
 
-pub(super) struct Bakery(pub(super) Machine);
+pub(super) struct Bakery(Machine);
+
+impl Deref for Bakery {
+    type Target = Machine;
+
+    fn deref(&self) -> &Machine {
+        &self.0
+    }
+}
 
 impl Bakery {
     pub(super) fn new() -> Option<Self> {
         let machine = Machine::new(NODE)?;
         machine.write("octez.py", include_str!("octez.py"));
-        machine.write("shell", "");
+        machine.write("shell", SHELL);
         let haproxy = include_str!("../../deploy/haproxy.cfg").replace("10.0.0.1", "127.0.0.2");
         machine.write(
             "etc/haproxy/haproxy.cfg",
@@ -111,25 +118,6 @@ impl Bakery {
             .quorate(&format!("cluster bootstrap --single {member}"))
             .await;
         self.0.quorate("key check").await;
-    }
-
-    /// Pastes commands into root's shell.
-    pub(super) fn try_paste(&self, commands: &str) -> Result<String, String> {
-        std::fs::write(self.0.volume("pasted"), [SHELL, commands].concat()).unwrap();
-        self.0
-            .try_run("env -i HOME=/root PATH=/usr/sbin:/usr/bin bash /volumes/pasted 2>&1")
-    }
-
-    #[track_caller]
-    pub(super) fn paste(&self, commands: &str) -> String {
-        self.try_paste(commands)
-            .unwrap_or_else(|said| panic!("{commands}: {said}"))
-    }
-
-    #[track_caller]
-    pub(super) fn refuses(&self, commands: &str, why: &str) {
-        let said = self.try_paste(commands).unwrap_err();
-        assert!(said.contains(why), "{said}");
     }
 
     /// Starts the load balancer, and waits until it has found the node.

@@ -17,7 +17,8 @@ use super::process::Process;
 use super::{LaunchConfig, SharedPinStore, TokenConfig, softhsm};
 use crate::protocol::HsmRequest;
 use crate::{
-    CopyRequest, FoundKey, HsmError, HsmErrorKind, KeyName, NewKey, Pin, Token, WrappedKey,
+    CopyRequest, FoundKey, HsmError, HsmErrorKind, KeyName, NewKey, Pin, SealingMechanism, Token,
+    WrappedKey,
 };
 
 /// How long a token may take for one step. A small one takes many seconds to generate an RSA key.
@@ -179,16 +180,19 @@ impl Ceremony {
         self.create(HsmRequest::Lock { name }, &[]).await
     }
 
-    /// Returns whether the token has a sealing key with this label.
+    /// Returns the mechanism of the sealing key with this label, if the token has one.
     ///
     /// # Errors
     /// Returns an error if the token fails.
-    pub async fn has_sealing_key(&self, label: &str) -> Result<bool, HsmError> {
+    pub async fn sealing_mechanism(
+        &self,
+        label: &str,
+    ) -> Result<Option<SealingMechanism>, HsmError> {
         let label = label.to_owned();
-        self.call(HsmRequest::HasSealingKey { label }, &[]).await
+        self.call(HsmRequest::FindSealingKey { label }, &[]).await
     }
 
-    /// Creates a sealing key: AES-256, and it cannot leave the token.
+    /// Creates a sealing key, which cannot leave the token.
     ///
     /// # Errors
     /// Returns an error if the label is taken, or the key cannot decrypt what it has encrypted.

@@ -1,5 +1,6 @@
 //! The node's side: starts the module process, sends it requests with a deadline, and replaces it.
 
+mod attempts;
 mod ceremony;
 mod connection;
 mod login;

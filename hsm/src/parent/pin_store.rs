@@ -38,6 +38,19 @@ pub trait PinStore: Debug + Send + Sync {
     /// Returns an error if it cannot be stored.
     fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String>;
 
+    /// Returns whether this token has accepted the PIN that was read last, in any process. Unknown is `false`.
+    fn has_worked(&self, _token: &Token) -> bool {
+        false
+    }
+
+    /// Stores that for later processes, without anything from which the PIN could be guessed.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be stored.
+    fn set_worked(&self, _token: &Token, _worked: bool) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Deletes the rejected PINs of the token, because an operator wants to try them again.
     ///
     /// # Errors
@@ -65,8 +78,8 @@ pub struct CachedPinStore {
     store: SharedPinStore,
     rejected: Mutex<Vec<(String, Pin)>>,
     last: Mutex<Option<Pin>>,
-    /// The manufacturers and serial numbers of the tokens that it has logged in to.
-    tokens: Mutex<BTreeSet<(String, String)>>,
+    /// The ids of the tokens that it has logged in to.
+    tokens: Mutex<BTreeSet<String>>,
 }
 
 impl CachedPinStore {
@@ -96,7 +109,7 @@ impl PinStore for CachedPinStore {
     }
 
     fn was_rejected(&self, token: &Token, pin: &Pin) -> Result<bool, String> {
-        let known = (token.serial.clone(), pin.clone());
+        let known = (token.id(), pin.clone());
         if self.rejected.lock().contains(&known) {
             return Ok(true);
         }
@@ -105,18 +118,22 @@ impl PinStore for CachedPinStore {
     }
 
     fn lock_login(&self, token: &Token) -> Result<LoginLock, String> {
-        self.tokens
-            .lock()
-            .insert((token.manufacturer.clone(), token.serial.clone()));
+        self.tokens.lock().insert(token.id());
         let login = self.store.lock_login(token);
         login.inspect_err(|_| *self.last.lock() = None)
     }
 
     fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String> {
-        self.rejected
-            .lock()
-            .push((token.serial.clone(), pin.clone()));
+        self.rejected.lock().push((token.id(), pin.clone()));
         self.store.reject(token, pin)
+    }
+
+    fn has_worked(&self, token: &Token) -> bool {
+        self.store.has_worked(token)
+    }
+
+    fn set_worked(&self, token: &Token, worked: bool) -> Result<(), String> {
+        self.store.set_worked(token, worked)
     }
 
     fn clear_rejected(&self) -> Result<(), String> {

@@ -237,7 +237,7 @@ async fn a_refresh_fails_no_request() {
         );
     }
     assert!(token.faults.calls("C_Login") >= 6);
-    assert_eq!(token.processes(), 1);
+    assert!(token.processes() >= 6, "some modules list keys only once");
 }
 
 /// Checks that the status changed only if reconnecting took longer than the grace period, as it may

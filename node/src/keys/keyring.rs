@@ -271,6 +271,7 @@ fn check_token(token: &TokenSource) -> Result<(), ExitError> {
         );
         ExitError::new(Exit::Config, what)
     });
-    let errors: Vec<_> = module.into_iter().chain(token.pin.read().err()).collect();
+    let pin = token.pin.as_ref().and_then(|pin| pin.read().err());
+    let errors: Vec<_> = module.into_iter().chain(pin).collect();
     join(&errors)
 }

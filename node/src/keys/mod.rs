@@ -7,6 +7,7 @@
 //! **Invariant:** no function signs bytes that a caller chooses. Functions that take a message and
 //! a key are private to the signer that took the message out of a grant or a permit.
 
+pub mod credential;
 mod error;
 pub mod file;
 pub mod file_lock;

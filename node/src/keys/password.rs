@@ -12,6 +12,7 @@ use tezos::typed::{is_hidden, trim};
 use tezos::{DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
+use super::credential;
 use super::error::damaged;
 use crate::config::PasswordSource;
 use crate::exit::{Exit, ExitError};
@@ -130,12 +131,10 @@ impl PasswordSource {
         let (path, forbidden) = match self {
             Self::File(path) => (path.clone(), 0o077),
             Self::Credential(name) => {
-                let path = self.path().ok_or_else(|| {
-                    no_password(format!(
-                        "$CREDENTIALS_DIRECTORY is not set; add LoadCredentialEncrypted={name} to the systemd \
-                         unit"
-                    ))
-                })?;
+                let Some(path) = self.path() else {
+                    let bytes = credential::loaded(name).map_err(no_password)?;
+                    return Password::first_line(&bytes, &self.to_string());
+                };
                 // systemd gives the user access with an ACL, which shows as bits of the group.
                 (path, 0o007)
             }

@@ -1,10 +1,10 @@
-//! Secret keys in files that only one token can decrypt: `<hash>.sealed`, AES-256-GCM with a key
+//! Secret keys in files that only one token can decrypt: `<hash>.sealed`, encrypted with a key
 //! that cannot leave the token. Without the token, a stolen disk is worthless.
 
 use std::path::{Path, PathBuf};
 
-use hsm::HsmError;
 use hsm::parent::Ceremony;
+use hsm::{HsmError, SealingMechanism};
 use raft_store::disk;
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash, SecretKey};
@@ -14,14 +14,16 @@ use super::file;
 use super::password::read_private;
 use crate::exit::ExitError;
 
-/// The maximum length of a sealed file. They have about 500 bytes.
+/// The maximum length of a sealed file. They have 500 to 1,000 bytes.
 const FILE_BYTES_MAX: usize = 4_096;
 
 /// The extension of sealed files. Other files in the directory are ignored.
 const EXTENSION: &str = "sealed";
 
-/// The format of [`Sealed`]. The ciphertext is bound to it.
-const FORMAT: u32 = 1;
+/// The formats of [`Sealed`]. The ciphertext is bound to its format. The first one is always AES-GCM, and is
+/// still written for that, so that earlier versions can read it. The second one names its mechanism.
+const FORMAT_AES: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// The length of the initialization vector, which the token returns before the ciphertext.
 const IV_BYTES: usize = 12;
@@ -33,8 +35,11 @@ pub struct Sealed {
     format: u32,
     /// The public key.
     pub public_key: PublicKey,
-    /// The label of the AES key in the token.
+    /// The label of the sealing key in the token.
     pub sealing_key: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mechanism: Option<SealingMechanism>,
+    /// Empty for RSA.
     iv: String,
     ciphertext: String,
 }
@@ -50,15 +55,20 @@ impl Sealed {
         secret: &SecretKey,
     ) -> Result<Self, HsmError> {
         let public_key = secret.public_key().clone();
-        let bound_to = bound_to(&public_key.hash());
+        let (format, mechanism, iv_bytes) = match token.sealing_mechanism(sealing_key).await? {
+            Some(SealingMechanism::AesGcm) | None => (FORMAT_AES, None, IV_BYTES),
+            rsa @ Some(SealingMechanism::RsaOaep) => (FORMAT, rsa, 0),
+        };
+        let bound_to = bound_to(format, &public_key.hash());
         let sealed = token
             .seal(sealing_key, &bound_to, secret.reveal().as_bytes())
             .await?;
         let (iv, ciphertext) = sealed
-            .split_at_checked(IV_BYTES)
+            .split_at_checked(iv_bytes)
             .ok_or_else(|| HsmError::unusable("the token returned too few bytes"))?;
         Ok(Self {
-            format: FORMAT,
+            format,
+            mechanism,
             public_key,
             sealing_key: sealing_key.to_owned(),
             iv: hex::encode(iv),
@@ -76,7 +86,7 @@ impl Sealed {
         let damaged = |what: &str| HsmError::unusable(format!("it is damaged: {what}"));
         let sealed = hex::decode([self.iv.as_str(), self.ciphertext.as_str()].concat());
         let sealed = sealed.map_err(|_not_hex| damaged("its ciphertext is not hex"))?;
-        let bound_to = bound_to(&self.public_key.hash());
+        let bound_to = bound_to(self.format, &self.public_key.hash());
         let secret = token.unseal(&self.sealing_key, &bound_to, &sealed).await?;
         let text = std::str::from_utf8(&secret).unwrap_or_default();
         let secret = SecretKey::parse(text).map_err(|_parse| damaged("it has no secret key"))?;
@@ -95,8 +105,9 @@ impl Sealed {
         let bytes = read_private(path, 0o077, FILE_BYTES_MAX)?;
         let sealed: Self =
             serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))?;
-        if sealed.format != FORMAT {
-            let what = format!("it has format {}, not {FORMAT}", sealed.format);
+        let expected = sealed.mechanism.map_or(FORMAT_AES, |_named| FORMAT);
+        if sealed.format != expected {
+            let what = format!("it has format {}, not {expected}", sealed.format);
             return Err(damaged(path, &what));
         }
         check_name(path, &sealed.public_key.hash())?;
@@ -131,8 +142,8 @@ pub fn list(dir: &Path) -> Result<Vec<PathBuf>, ExitError> {
 }
 
 /// Returns the text that a ciphertext is bound to, so that no file can be used for another key.
-fn bound_to(key: &PublicKeyHash) -> String {
-    format!("quorate sealed {FORMAT} {key}")
+fn bound_to(format: u32, key: &PublicKeyHash) -> String {
+    format!("quorate sealed {format} {key}")
 }
 
 #[cfg(test)]
@@ -145,7 +156,8 @@ mod tests {
     fn sealed() -> Sealed {
         let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
         Sealed {
-            format: FORMAT,
+            format: FORMAT_AES,
+            mechanism: None,
             public_key: secret.public_key().clone(),
             sealing_key: "quorate-seal".to_owned(),
             iv: "00".repeat(IV_BYTES),
@@ -192,7 +204,7 @@ mod tests {
     #[test]
     fn a_ciphertext_is_bound_to_its_format_and_key() {
         let [one, two] = [sealed(), sealed()].map(|sealed| sealed.public_key.hash());
-        assert_ne!(bound_to(&one), bound_to(&two));
-        assert_eq!(bound_to(&one), format!("quorate sealed 1 {one}"));
+        assert_ne!(bound_to(1, &one), bound_to(1, &two));
+        assert_eq!(bound_to(1, &one), format!("quorate sealed 1 {one}"));
     }
 }

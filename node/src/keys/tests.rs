@@ -268,7 +268,7 @@ fn a_password_may_look_like_another_kind_of_file_r34() {
 fn a_pin_with_something_unseen_is_not_tried_r28() {
     use hsm::parent::PinStore as _;
     let keys = TestKeys::new();
-    let source = pin::PinSource::new(PasswordSource::File(keys.password()), keys.dir.path());
+    let source = pin::PinSource::new(Some(PasswordSource::File(keys.password())), keys.dir.path());
     for (saved, unseen) in [
         ("12345678\n", None),
         ("\u{feff}12345678\r\n", None),

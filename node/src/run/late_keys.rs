@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::systemd;
-use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
+use crate::config::{KeystoreConfig, PasswordSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::Keyring;
 use crate::problems::Problems;
@@ -103,7 +103,7 @@ fn may_pass(error: &ExitError, config: &[KeystoreConfig]) -> bool {
 }
 
 fn lacks_credential(config: &[KeystoreConfig]) -> bool {
-    let mut secrets = config.iter().map(|keystore| secret(keystore).0);
+    let mut secrets = config.iter().filter_map(KeystoreConfig::secret);
     secrets.any(|secret| {
         matches!(secret, PasswordSource::Credential(_))
             && secret.path().is_none_or(|path| !path.exists())
@@ -113,19 +113,18 @@ fn lacks_credential(config: &[KeystoreConfig]) -> bool {
 /// Finds everything that the keystores need. A volume that is mounted on a directory changes its id.
 fn files(config: &[KeystoreConfig]) -> Vec<Option<FileId>> {
     let paths = config.iter().flat_map(|keystore| {
-        let (secret, token) = secret(keystore);
-        let module = token.map(|token| token.module.clone());
+        let module = match keystore {
+            KeystoreConfig::File { .. } => None,
+            KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => {
+                Some(token.module.clone())
+            }
+        };
         let dir = keystore.dir().map(Path::to_owned);
-        [dir, secret.path(), module]
+        [
+            dir,
+            keystore.secret().and_then(PasswordSource::path),
+            module,
+        ]
     });
     paths.flatten().map(|path| file_id(&path)).collect()
-}
-
-fn secret(keystore: &KeystoreConfig) -> (&PasswordSource, Option<&TokenSource>) {
-    match keystore {
-        KeystoreConfig::File { password, .. } => (password, None),
-        KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => {
-            (&token.pin, Some(token))
-        }
-    }
 }

@@ -115,7 +115,11 @@ impl SecretInput {
         // octez encrypts a key also if the password is empty.
         let mut passwords = vec![Password::new(b"")];
         match (&self.password_file, &self.opened.password_file, own) {
-            (Some(path), Some(file), _) => passwords.extend(read_passwords(path, file)?),
+            (Some(path), Some(file), _) => {
+                passwords.extend(read_passwords(path, file)?);
+                // A change of the password may have been interrupted after this key.
+                passwords.extend(own.and_then(|own| own.read().ok()));
+            }
             (_, _, Some(own)) if !self.ask_password => passwords.push(own.read()?),
             _ => {}
         }

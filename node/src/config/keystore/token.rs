@@ -24,8 +24,8 @@ pub struct TokenSource {
     pub keys: Vec<WantedKey>,
     /// The number of signatures at the same time, 1 to 64. Default 4.
     pub sessions: usize,
-    /// The PIN of the normal user.
-    pub pin: PasswordSource,
+    /// The PIN of the normal user. A token without a login needs none.
+    pub pin: Option<PasswordSource>,
     /// Environment variables for the module.
     pub environment: BTreeMap<String, String>,
 }
@@ -106,13 +106,14 @@ pub(super) fn check(table: Table, at: &str, checker: &mut Checker<'_>) -> Option
         table.pin_credential.map(PasswordSource::Credential),
         table.pin_variable.map(PasswordSource::Variable),
     ];
-    let pin = password::check("pin", pins, at, checker);
+    let has_pin = pins.iter().any(Option::is_some);
+    let pin = has_pin.then(|| password::check("pin", pins, at, checker));
     Some(TokenSource {
         keys: keys(uri.key, table.key, at, checker),
         module: module?,
         token,
         sessions: table.sessions,
-        pin: pin?,
+        pin: pin.flatten(),
         environment: table.environment,
     })
 }

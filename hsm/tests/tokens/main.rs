@@ -1,0 +1,136 @@
+//! The same operations with every token that can be installed, and with the habits of HSMs that cannot.
+//! `make test-hsm` shows the results.
+
+#![allow(
+    clippy::arithmetic_side_effects,
+    clippy::disallowed_methods,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    reason = "a test fails by panicking"
+)]
+
+mod device;
+#[expect(dead_code, reason = "other tests use the rest")]
+#[path = "../softhsm/token/pins.rs"]
+mod pins;
+mod trial;
+#[expect(dead_code, reason = "other tests use the rest")]
+#[path = "../softhsm/token/waiting.rs"]
+mod waiting;
+
+use hsm::KeyName;
+use shim_faults::FaultAction::{
+    GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return,
+    WrongClock,
+};
+use shim_faults::{FaultAction, skip};
+use tezos::Curve;
+
+use device::Device;
+
+/// What SoftHSM can do.
+const MOST: &str = "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
+
+/// Tries everything with a token. It must be able to do what `expected` lists; a newer version may do more.
+async fn check(name: &str, device: Option<Device>, expected: &str) {
+    let Some(device) = device else {
+        return skip(&format!("{name} is not installed: make test-hsm"));
+    };
+    let can = trial::create_keys(&device, name).await;
+    println!("{name} can: {}", can.join(" "));
+    for ability in expected.split_whitespace() {
+        assert!(
+            can.iter().any(|can| can.starts_with(ability)),
+            "{name} cannot {ability}"
+        );
+    }
+    trial::outages(&device, name).await;
+    trial::wrong_pin(&device).await;
+    assert_eq!(device.faults.errors(), Vec::<String>::new());
+}
+
+/// Returns SoftHSM with the habits of another HSM.
+async fn like<const N: usize>(habits: [(&str, FaultAction); N]) -> Option<Device> {
+    let add = |device: Device, (function, action)| device.habit(function, action);
+    Some(habits.into_iter().fold(device::softhsm().await?, add))
+}
+
+#[tokio::test]
+async fn your_own_token_or_softhsm_works_r28() {
+    match device::own() {
+        Some(own) => check("your token", Some(own), "").await,
+        None => check("SoftHSM", device::softhsm().await, MOST).await,
+    }
+}
+
+#[tokio::test]
+async fn kryoptic_works_r28() {
+    check(
+        "kryoptic",
+        device::kryoptic().await,
+        "generate-tz3 import-tz3 seal-AesGcm",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_tpm_works_r28() {
+    check("TPM", device::tpm().await, "generate-tz3 seal-RsaOaep").await;
+}
+
+#[tokio::test]
+async fn nss_works_with_and_without_a_login_r28() {
+    let expected = "generate-tz3 import-tz3 seal";
+    tokio::join!(
+        check("NSS", device::nss("1234-user"), expected),
+        check("NSS without a login", device::nss(""), expected)
+    );
+}
+
+/// The habits are from AWS's "Known issues for the PKCS #11 library", `C_FindObjectsInit` in yubihsm_pkcs11.c, and
+/// object.rs in nethsm-pkcs11.
+#[tokio::test]
+async fn tokens_with_the_habits_of_other_hsms_work_r28() {
+    let failed = "CKR_FUNCTION_FAILED".into();
+    let cloud = like([
+        ("C_OpenSession", RefuseReadOnly(failed)),
+        ("C_EncryptInit", GenerateVector),
+    ])
+    .await;
+    let search = RefuseKeyType("CKK_EC_EDWARDS".into(), "CKR_TEMPLATE_INCONSISTENT".into());
+    let usb = like([("C_FindObjectsInit", search)]).await;
+    let network = like([("C_FindObjectsInit", IgnoreKeyType)]).await;
+    let odd = like([
+        ("C_GetTokenInfo", WrongClock),
+        ("C_GenerateRandom", Return(failed)),
+    ])
+    .await;
+    tokio::join!(
+        check("like CloudHSM", cloud, MOST),
+        check("like YubiHSM 2", usb, MOST),
+        check("like NetHSM", network, MOST),
+        check("wrong clock, no random numbers", odd, MOST),
+    );
+}
+
+/// Like a smart card that was written elsewhere.
+#[tokio::test]
+async fn a_token_that_can_only_sign_works_r28() {
+    let device = device::softhsm().await;
+    if let Some(device) = &device {
+        let mut token = trial::open(device).await;
+        token
+            .generate(Curve::P256, &KeyName::default(), false)
+            .await
+            .unwrap();
+    }
+    let refuse = RefuseReadWrite("CKR_TOKEN_WRITE_PROTECTED".into());
+    check(
+        "read-only",
+        device.map(|device| device.habit("C_OpenSession", refuse)),
+        "",
+    )
+    .await;
+}

@@ -1,0 +1,148 @@
+//! What is tried with every token.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use hsm::parent::{Ceremony, Module};
+use hsm::{HsmError, KeyName, PinState};
+use shim_faults::{FaultAction, FaultRule};
+use tezos::{Curve, SecretKey};
+
+use crate::device::Device;
+use crate::pins::TestPins;
+use crate::waiting::{eventually, failed, signed, signs_again, until, works};
+
+fn pins(device: &Device) -> Arc<TestPins> {
+    Arc::new(TestPins::new(device.pin.as_bytes()))
+}
+
+pub(crate) async fn open(device: &Device) -> Ceremony {
+    Ceremony::open(device.config(), pins(device)).await.unwrap()
+}
+
+/// Returns a name that no earlier run has left in the token. Some tokens have ids of two bytes.
+fn new_name() -> KeyName {
+    static NEXT: std::sync::Mutex<Option<u16>> = std::sync::Mutex::new(None);
+    let mut next = NEXT.lock().unwrap();
+    let first = || (getrandom::u32().unwrap() % 60_000).try_into().unwrap();
+    let id = next.get_or_insert_with(first);
+    *id += 1;
+    KeyName {
+        id: Some(id.to_be_bytes().into()),
+        label: Some(format!("quorate-test-{id}")),
+    }
+}
+
+/// Creates keys in every way. Returns the ways that work, and prints the errors of the others.
+pub(crate) async fn create_keys(device: &Device, name: &str) -> Vec<String> {
+    let mut token = open(device).await;
+    let mut can = Vec::new();
+    let mut add = |what: String, result: Result<(), HsmError>| match result {
+        Ok(()) => can.push(what),
+        Err(error) => println!("{name} cannot {what}: {error}"),
+    };
+    for (number, curve) in (1..).zip([Curve::Ed25519, Curve::Secp256k1, Curve::P256]) {
+        let generated = token.generate(curve, &new_name(), false).await;
+        add(format!("generate-tz{number}"), generated.map(drop));
+        let imported = token
+            .import(&SecretKey::generate(curve).unwrap(), &new_name())
+            .await;
+        add(format!("import-tz{number}"), imported.map(drop));
+        add(format!("copy-tz{number}"), copy(&mut token, curve).await);
+    }
+    let label = new_name().label.unwrap();
+    if let Err(error) = token.make_sealing_key(&label).await {
+        add("seal".to_owned(), Err(error));
+        return can;
+    }
+    let secret = SecretKey::generate(Curve::Bls12_381).unwrap().reveal();
+    let sealed = token.seal(&label, "tz4", secret.as_bytes()).await.unwrap();
+    drop(token);
+    let token = open(device).await;
+    assert_eq!(
+        *token.unseal(&label, "tz4", &sealed).await.unwrap(),
+        secret.as_bytes()
+    );
+    token
+        .unseal(&label, "another tz4", &sealed)
+        .await
+        .unwrap_err();
+    let mechanism = token.sealing_mechanism(&label).await.unwrap().unwrap();
+    add(format!("seal-{mechanism:?}"), Ok(()));
+    can
+}
+
+async fn copy(token: &mut Ceremony, curve: Curve) -> Result<(), HsmError> {
+    let made = token.generate(curve, &new_name(), true).await?;
+    let request = token.request().await?;
+    let wrapped = token.send(request, &made.name).await?;
+    token.receive(wrapped, &new_name()).await?;
+    token.lock(&made.name).await.map(drop)
+}
+
+/// Takes the device away while its library still answers from memory. Every key must sign again afterwards.
+pub(crate) async fn outages(device: &Device, name: &str) {
+    let module = Module::start(device.config(), pins(device));
+    let keys = works(&module).await.keys;
+    assert!(!keys.is_empty(), "{name} has no key");
+    for key in keys.keys() {
+        let started = Instant::now();
+        signed(&module, *key).await.unwrap();
+        if Some(key) == keys.keys().last() {
+            println!("{name} signs in {:.1?}", started.elapsed());
+        }
+    }
+    let remote = ["C_Login", "C_Sign", "C_GenerateRandom"];
+    for code in [
+        "CKR_DEVICE_ERROR",
+        "CKR_FUNCTION_FAILED",
+        "CKR_USER_TYPE_INVALID",
+    ] {
+        for function in remote {
+            device.faults.add(
+                function,
+                &FaultRule::new(function, FaultAction::Return(code.into())),
+            );
+        }
+        // No request shows it.
+        failed(&module, code).await;
+        let tries = || device.faults.used("C_Login") + device.faults.used("C_Sign");
+        eventually("more tries than a wrong PIN gets", || tries() > 5).await;
+        remote.iter().for_each(|name| device.faults.remove(name));
+        for key in keys.keys() {
+            signs_again(&module, *key).await;
+        }
+    }
+    println!("{name} is missed when it is away, and signs again afterwards");
+}
+
+/// Checks that a wrong PIN is tried once, also after a restart. A token without a login gets none.
+pub(crate) async fn wrong_pin(device: &Device) {
+    let needs_pin = open(device).await.token().pin != PinState::NotNeeded;
+    // Some PINs start with the name of a user.
+    let pins = Arc::new(TestPins::new(format!("{}0", device.pin).as_bytes()));
+    let before = device.faults.calls("C_Login");
+    if needs_pin {
+        let refused = Ceremony::open(device.config(), Arc::<TestPins>::clone(&pins))
+            .await
+            .unwrap_err();
+        if !refused.is_pin_error() {
+            // The right PIN sets the count of the token back.
+            open(device).await;
+            panic!(
+                "this token has an unclear error for a wrong PIN, so a node would try it three times: {refused}"
+            );
+        }
+    }
+    let module = Module::start(device.config(), Arc::<TestPins>::clone(&pins));
+    until(&module, "a result", |now| {
+        now.error.as_ref().is_none_or(HsmError::is_pin_error)
+    })
+    .await;
+    assert_eq!(
+        device.faults.calls("C_Login") - before,
+        usize::from(needs_pin)
+    );
+    pins.change(Some(device.pin.as_bytes()));
+    works(&module).await;
+}

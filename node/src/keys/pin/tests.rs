@@ -1,0 +1,144 @@
+use super::*;
+use hsm::PinState;
+
+fn token(serial: &str) -> Token {
+    Token {
+        label: "t".to_owned(),
+        serial: serial.to_owned(),
+        manufacturer: "m".to_owned(),
+        model: "x".to_owned(),
+        slot: 0,
+        pin: PinState::Fine,
+    }
+}
+
+fn source(data_dir: &Path) -> PinSource {
+    PinSource::new(None, data_dir)
+}
+
+#[test]
+fn a_pin_stays_rejected_after_a_restart_for_its_token_only() {
+    let dir = tempfile::tempdir().unwrap();
+    let (one, other) = (token("1"), token("2"));
+    let (wrong, right) = (Pin::new(b"user:wrong"), Pin::new(b"user:right"));
+    let before = source(dir.path());
+    assert_eq!(before.was_rejected(&one, &wrong), Ok(false));
+    before.reject(&one, &wrong).unwrap();
+    let after = source(dir.path());
+    assert_eq!(after.was_rejected(&one, &wrong), Ok(true));
+    assert_eq!(after.was_rejected(&one, &right), Ok(false));
+    assert_eq!(after.was_rejected(&other, &wrong), Ok(false));
+    let same_serial = Token {
+        label: "other".to_owned(),
+        ..one
+    };
+    assert_eq!(after.was_rejected(&same_serial, &wrong), Ok(false));
+}
+
+/// This is a file of 5d0fd31, where it lies after the conversion of its data directory.
+#[test]
+fn a_pin_that_5d0fd31_saw_rejected_is_not_tried_again_r28() {
+    let dir = tempfile::tempdir().unwrap();
+    let token = Token {
+        manufacturer: "SoftHSM project".to_owned(),
+        ..token("070e7fe97eb0062d")
+    };
+    let text = r#"{ "format": 1, "serial": "070e7fe97eb0062d", "manufacturer": "SoftHSM project", "refused": [{
+            "salt": "bb57c20d75314a7c88bd81cf8c4da999",
+            "iterations": 600000,
+            "hash": "e777f339596e1023d736fbce9e28d5d6807d986b307cb7a7182ff22c9ba1eddd" }] }"#;
+    let folder = dir.path().join("rejected-pins");
+    disk::create_dir(&folder).unwrap();
+    let file = folder.join("1d4feb09176aeaa88dd62848.json");
+    disk::write_atomically(&file, &[text.as_bytes()]).unwrap();
+    let source = source(dir.path());
+    assert_eq!(
+        source.was_rejected(&token, &Pin::new(b"wrong-pin")),
+        Ok(true)
+    );
+    assert_eq!(
+        source.was_rejected(&token, &Pin::new(b"another")),
+        Ok(false)
+    );
+    source.clear_rejected().unwrap();
+    assert!(!file.exists());
+}
+
+/// Two files that are opened separately behave in one process as in two.
+#[test]
+fn only_one_process_at_a_time_logs_in_to_a_token_r28() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, command) = (source(dir.path()), source(dir.path()));
+    let held = node.lock_login(&token("1")).unwrap();
+    assert!(matches!(held, LoginLock::Acquired(_)));
+    let own = format!("process {}", std::process::id());
+    match command.lock_login(&token("1")).unwrap() {
+        LoginLock::HeldBy(owner) => assert_eq!(owner, own),
+        LoginLock::Acquired(_) => panic!("two log in at the same time"),
+    }
+    let free = |serial| {
+        let login = command.lock_login(&token(serial)).unwrap();
+        matches!(login, LoginLock::Acquired(_))
+    };
+    assert!(free("2"));
+    drop(held);
+    assert!(free("1"));
+}
+
+#[test]
+fn an_operator_can_allow_one_more_try() {
+    let dir = tempfile::tempdir().unwrap();
+    let (token, pin) = (token("1"), Pin::new(b"1234"));
+    let source = source(dir.path());
+    source.reject(&token, &pin).unwrap();
+    source.clear_rejected().unwrap();
+    assert_eq!(source.was_rejected(&token, &pin), Ok(false));
+}
+
+#[test]
+fn a_damaged_file_allows_no_pin_and_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let (token, pin) = (token("1"), Pin::new(b"1234"));
+    let source = source(dir.path());
+    source.reject(&token, &pin).unwrap();
+    let file = source.file(&token.id(), "json");
+    disk::write_atomically(&file, &[b"{"]).unwrap();
+    let error = source.was_rejected(&token, &pin).unwrap_err();
+    assert!(error.contains(&file.display().to_string()), "{error}");
+    assert!(error.contains("quorate key reload"), "{error}");
+}
+
+#[test]
+fn the_file_does_not_have_the_pin_r32() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = source(dir.path());
+    source
+        .reject(&token("1"), &Pin::new(b"secret-pin"))
+        .unwrap();
+    let text = std::fs::read_to_string(source.file(&token("1").id(), "json")).unwrap();
+    assert!(!text.contains("secret-pin"));
+    assert!(!text.contains(&hex::encode("secret-pin")));
+}
+
+#[test]
+fn a_pin_has_worked_until_its_file_changes_r28() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, one) = (dir.path().join("pin"), token("1"));
+    let restarted = || {
+        let source = PinSource::new(Some(PasswordSource::File(file.clone())), dir.path());
+        source.read().unwrap();
+        source
+    };
+    disk::write_atomically(&file, &[b"1234"]).unwrap();
+    let first = restarted();
+    assert!(!first.has_worked(&one));
+    for worked in [true, false, true] {
+        first.set_worked(&one, worked).unwrap();
+        assert_eq!(restarted().has_worked(&one), worked);
+    }
+    assert!(!restarted().has_worked(&token("2")));
+    // Even for the same PIN: nothing on the disk depends on it. The login had the earlier file.
+    disk::write_atomically(&file, &[b"1234"]).unwrap();
+    first.set_worked(&one, true).unwrap();
+    assert!(!restarted().has_worked(&one));
+}
