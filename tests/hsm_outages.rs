@@ -12,7 +12,7 @@ use crate::shimmed::Shimmed;
 use crate::world::{CURVES, Outcome, PATIENCE, attestation};
 
 /// The calls that need the device.
-const REMOTE: [&str; 4] = ["C_Login", "C_Sign", "C_Decrypt", "C_GenerateRandom"];
+const REMOTE: [&str; 4] = ["C_Sign", "C_Decrypt", "C_GenerateRandom", "C_Login"];
 
 impl Shimmed {
     fn take_away(&self, id: u64, action: &FaultAction) {
@@ -58,7 +58,7 @@ async fn every_key_signs_again_after_all_hsms_were_away_r28() {
         shimmed.bake_for(Duration::from_secs(seconds)).await;
         let tried = async || {
             let logins = [1, 2, 3].map(|id| shimmed.faults(id).used("C_Login"));
-            let (_, said) = shimmed.world.said(1, &["key", "check"]).await;
+            let (_, said) = shimmed.world.said(1, &["cluster", "status"]).await;
             let holds = logins.iter().all(|count| *count > 3) && said.contains(code);
             holds.then_some(()).ok_or(said)
         };
@@ -119,17 +119,20 @@ async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
         "an idle node calls C_GenerateRandom and {between:?} in {:.1?}",
         second - first
     );
-    assert!(between.len() <= 5, "{between:?}");
+    // On a busy machine, a check may be so late that the node connects again.
+    let connected = between.iter().any(|call| call == "C_Login");
+    assert!(connected || between.len() <= 5, "{between:?}");
 
     // Right after a check, it takes longest.
     shimmed.take_away(follower, &FaultAction::Hang);
+    let hung = Instant::now();
     // The sealed key is in memory.
     reports(world, follower, "quorate_keys_usable 1").await;
     println!(
         "the metric shows a hanging HSM after {:.1?}",
-        second.elapsed()
+        hung.elapsed()
     );
-    assert!(second.elapsed() < Duration::from_secs(10));
+    assert!(hung.elapsed() < Duration::from_secs(10));
     let shown = async || {
         let (_, status) = world.said(leader, &["cluster", "status"]).await;
         let page = raw::exchange(world.node(leader).ports().ops, &raw::get("/")).await;

@@ -99,7 +99,7 @@ async fn key_files_are_locked_to_the_tpm_r32() {
     machine
         .try_paste(&give.replace("systemctl daemon-reload", "false"))
         .unwrap_err();
-    machine.paste(&[create, give].concat());
+    machine.paste(&[create, give, step("**3. Delete")].concat());
     machine.store(Curve::Ed25519, "quorate key import");
     machine.signs_with(2).await;
     machine.refuses("runuser -u quorate -- quorate key generate p256", "as root");

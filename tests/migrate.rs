@@ -99,20 +99,15 @@ async fn watermarks_move_from_octez_signer_and_back_r42() {
 
     world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
     let out = old.to_str().unwrap();
-    world
-        .quorate(
-            1,
-            &[
-                "watermarks",
-                "export",
-                &hash,
-                "--format",
-                "octez",
-                "--out",
-                out,
-            ],
-        )
-        .await;
+    let export = [
+        "watermarks",
+        "export",
+        &hash,
+        "--format=octez",
+        "--out",
+        out,
+    ];
+    world.quorate(1, &export).await;
     let vote = octez_mark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
     assert_eq!(vote["signature"], last.to_string());

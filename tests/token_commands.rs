@@ -125,7 +125,7 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
     assert!(all.iter().all(|said| said.exit == 0), "{all:?}");
     let made = all
         .iter()
-        .filter(|said| said.err.contains("created the AES"));
+        .filter(|said| said.err.contains("created the sealing key"));
     assert_eq!(made.count(), 1, "{all:?}");
     // With two keys of that name, this would fail.
     let again = node.run(&["key", "seal"], &one).await;

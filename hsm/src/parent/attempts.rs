@@ -4,7 +4,7 @@
 //! PINs, but the node must not give up on a device that comes back. So a failed login counts if:
 //!
 //! 1. its error is unclear, and the PIN has never worked or the token reports a wrong one; or
-//! 2. the token began to report a wrong PIN right after one of our failed logins.
+//! 2. the token reports a wrong PIN, and ours has never worked, or the report began after our failed login.
 //!
 //! All other logins are repeated without a limit.
 
@@ -79,7 +79,8 @@ impl Attempts {
     pub(super) fn failed(&mut self, token: &Token, error: &HsmError) {
         let is_unclear = !matches!(error.kind, HsmErrorKind::Device | HsmErrorKind::Session);
         let may_be_wrong = !self.worked || token.pin == PinState::WrongTried;
-        if self.suspect || is_unclear && may_be_wrong {
+        let looks_wrong = !self.worked && token.pin == PinState::WrongTried;
+        if self.suspect || looks_wrong || is_unclear && may_be_wrong {
             self.counted = self.counted.saturating_add(1);
             self.pause_until = Instant::now().checked_add(PAUSE.saturating_mul(self.counted));
         }
@@ -120,7 +121,8 @@ mod tests {
         let always: Vec<u32> = (0..100).collect();
         for (worked, kind, states, expected) in [
             (false, Device, [Fine; 2], &always[..]),
-            (false, Device, [WrongTried; 2], &always),
+            (true, Device, [WrongTried; 2], &always),
+            (false, Device, [WrongTried; 2], &[0, 10, 30]),
             (false, LoginUnclear, [Fine; 2], &[0, 10, 30]),
             (false, TimedOut, [Fine; 2], &[0, 10, 30]),
             (false, Process, [Fine; 2], &[0, 10, 30]),

@@ -82,7 +82,7 @@ async fn a_tpm_works_r28() {
 
 #[tokio::test]
 async fn nss_works_with_and_without_a_login_r28() {
-    let expected = "generate-tz3 import-tz3 seal";
+    let expected = "generate-tz3 import-tz3 seal-";
     tokio::join!(
         check("NSS", device::nss("1234-user"), expected),
         check("NSS without a login", device::nss(""), expected)

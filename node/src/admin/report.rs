@@ -227,12 +227,17 @@ fn signing(admin: &Admin, status: &Status, recent: &Recent) -> Signing {
     let now_s = clocks::leader_clock(&admin.cluster.view().borrow()).as_secs();
     let uptime = admin.metrics.uptime();
     let state = replica.state();
-    Evidence::new(&state, recent, now_s, uptime.as_secs()).signing(status)
+    let mut signing = Evidence::new(&state, recent, now_s, uptime.as_secs()).signing(status);
+    if signing.title.starts_with("ready") && status.keys_without_signer() > 0 {
+        signing = Signing::new(Outlook::Bad, "not ready to sign", status.summary());
+    }
+    signing
 }
 
 /// Lists the problems that need an operator.
 fn warnings(admin: &Admin, view: &View) -> Vec<String> {
     let mut warnings = admin.problems.texts();
+    warnings.extend(admin.keyring.errors());
     warnings.extend(admin.cluster.old_nodes().iter().map(OldNode::warning));
     let is_incomplete = !bootstrap_on(admin, view).is_empty() || is_connecting(admin, view);
     if view.cluster.is_some() && view.leader.is_none() && !is_incomplete {

@@ -195,6 +195,7 @@ impl Keyring {
                 Err(other) => problems.extend(other),
             }
         }
+        problems.errors.dedup(); // two keystores may share a token
         let what = [problems.errors, problems.warnings].concat().join("; ");
         match what.is_empty() {
             true => Err(SignError::new("this node does not have the secret key")),
@@ -213,6 +214,12 @@ impl Keyring {
         let keys = files.chain(others).map(|key| (key.hash(), key));
         let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();
         unique.into_values().collect()
+    }
+
+    /// Returns why HSMs cannot be used now.
+    pub fn errors(&self) -> Vec<String> {
+        let stores = self.stores().iter();
+        stores.flat_map(|store| store.problems().errors).collect()
     }
 
     fn stores(&self) -> &[Box<dyn Keystore>] {

@@ -23,7 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How often the source of a rejected PIN is read.
 const PIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How soon files that could not be decrypted are tried again.
+/// The longest pause before files that could not be decrypted are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The keys that are open, and the problems of the others.
@@ -146,13 +146,13 @@ impl Opener {
                 }
                 // Some tokens report a temporary error in the same way as a damaged file.
                 Ok(()) => {
-                    pause = PAUSE_MIN;
-                    let request = timeout(RETRY_INTERVAL, self.refresh.recv()).await;
+                    pause = pause.saturating_mul(2).clamp(PAUSE_MAX, RETRY_INTERVAL);
+                    let request = timeout(pause, self.refresh.recv()).await;
                     request.unwrap_or_default()
                 }
                 Err(error) if error.is_pin_error() => self.wait_for_pin().await,
                 Err(_) => {
-                    let request = timeout(pause, self.refresh.recv()).await;
+                    let request = timeout(pause.min(PAUSE_MAX), self.refresh.recv()).await;
                     pause = pause.saturating_mul(2).min(PAUSE_MAX);
                     request.unwrap_or_default()
                 }
