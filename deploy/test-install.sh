@@ -1,15 +1,18 @@
 #!/bin/bash
-# Installs Quorate with the commands of install.md in the package, on three new Debian machines and one for the baker. The machines are containers
+# Installs Quorate with the commands of install.md or by-hand.md in the package, on three new Debian machines and one for the baker. The machines are containers
 # with their own systemd and network. Then upgrades them to a newer package, if there is one, as docs/operations.md says. Needs root.
 #
-#   deploy/test-install.sh PACKAGE.deb [NEWER.deb]
+#   deploy/test-install.sh setup|by-hand PACKAGE.deb [NEWER.deb]
 set -euo pipefail
 cd "$(dirname "$0")/.."
-package=$(realpath "$1")
-newer=${2:+$(realpath "$2")}
+way=$1
+package=$(realpath "$2")
+newer=${3:+$(realpath "$3")}
 dir=$(mktemp -d "$CACHE/install.XXXXXX")
-page=$dir/install.md
-dpkg-deb --fsys-tarfile "$package" | tar -xO ./usr/share/doc/quorate/install.md >"$page"
+dpkg-deb --extract "$package" "$dir/package"
+# Before version 0.3.0, install.md had the steps by hand.
+page=$dir/package/usr/share/doc/quorate/$way.md
+[ -e "$page" ] || page=${page%/*}/install.md
 machines=(n1 n2 n3 baker)
 # The containers are named after this process, so two runs do not disturb each other.
 name() { echo "q$$-$1"; }
@@ -96,6 +99,7 @@ for machine in "${machines[@]}"; do
 	new_debian $suite "$dir/$machine"
 	connect "$machine" "${host[$machine]}"
 	cp "$package" deploy/haproxy.cfg "$dir/$machine/root/"
+	echo debian >"$dir/$machine/etc/hostname"
 	boot "$machine"
 done
 echo "four machines run after $(($(date +%s) - started)) s; n3 has Debian 13, the others 12"
@@ -105,6 +109,9 @@ started=$(date +%s)
 mkdir -p "$dir/chain/chains/main/blocks/head"
 printf '{"chain_id":"NetXdQprcVkpaWU","level":1000,"timestamp":"%s"}' "$(date -u +%Y-%m-%dT%H:%M:%SZ)" >"$dir/chain/chains/main/blocks/head/header"
 printf '{"bootstrapped":true,"sync_state":"synced"}' >"$dir/chain/chains/main/is_bootstrapped"
+key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx
+printf '{"active":{"pkh":"%s"}}' $key | install -D /dev/stdin "$dir/chain/chains/main/blocks/head/context/delegates/$key/consensus_key"
+for level in $(seq 991 1000); do echo '[]' | install -D /dev/stdin "$dir/chain/chains/main/blocks/$level/operations/0"; done
 ip netns exec "$(name baker)" python3 -m http.server --directory "$dir/chain" 8732 >/dev/null 2>&1 &
 head=$!
 
@@ -120,13 +127,50 @@ follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/o
 
 echo 'unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh' >"$dir/secret"
 members=
-for number in 1 2 3 4 5; do follow $number n1 n2 n3; done
-key=$(grep -o 'tz1[1-9A-Za-z]*' "$dir/out" | head -n 1)
-follow 6 baker
-follow 7 n1
-# Version 0.1.0 needed a moment for that.
-tail -n 1 "$dir/out" | grep '^1 of 3 nodes may fail now$' || [ -n "$newer" ]
-kill $head
+
+by_hand() {
+	for number in 1 2 3 4 5; do follow "$number" n1 n2 n3; done
+	follow 6 baker
+	follow 7 n1
+	# Version 0.1.0 needed a moment for that.
+	tail -n 1 "$dir/out" | grep '^1 of 3 nodes may fail now$' || [ -n "$newer" ]
+}
+
+shown() { # shown PATTERN: waits until the terminal of n1 shows this, and prints it
+	for _ in $(seq 600); do
+		sleep 0.1
+		tr -d '\r' <"$dir/terminal" | grep -oE "$1" && return
+	done
+	cat "$dir/terminal" >&2
+	return 1
+}
+
+answer() { shown "$1" >/dev/null && echo "$2"; }
+
+# Types what a person types on n1, and copies the line to the others.
+person() {
+	answer 'your octez-node:' 10.0.0.10
+	local asked machine
+	asked=$(date +%s%3N)
+	answer 'your baker \(' "$key"
+	answer 'nothing is shown' "$(cat "$dir/secret")"
+	answer 'after a reboot' yes
+	for machine in n2 n3; do on $machine "$(shown 'quorate join .*')" >&2 </dev/null; done
+	answer 'machines yours' yes
+	echo "$(shown '^1 of 3 nodes may fail now$'), $(($(date +%s%3N) - asked)) ms after the first question" >&2
+}
+
+with_setup() {
+	follow 1 n1 n2 n3 baker
+	on n1 '! runuser -u nobody quorate setup' 2>&1 | grep -x 'quorate: this needs root. Run: sudo quorate setup'
+	touch "$dir/terminal"
+	person | on n1 "script -qefc '$(step 2)' /dev/null" >"$dir/terminal"
+	cat "$dir/terminal"
+	if grep -q edsk "$dir/terminal"; then return 1; fi
+	on baker "$(shown '^    (apt-get|curl|systemctl) .*')" >"$dir/out" 2>&1 || { cat "$dir/out"; return 1; }
+}
+
+if [ "$way" = setup ]; then with_setup; else by_hand; fi
 echo "installed after $(($(date +%s) - started)) s"
 
 sign() { # sign LEVEL: asks for an attestation through the load balancer
@@ -139,6 +183,15 @@ sign() { # sign LEVEL: asks for an attestation through the load balancer
 for _ in $(seq 50); do sign 1031 2>/dev/null && break || sleep 0.1; done
 sign 1032
 echo "the baker gets signatures"
+
+if [ "$way" = setup ]; then
+	on baker 'quorate check'
+	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1; quorate check --all"
+	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check'
+	on n3 "$(on n1 'quorate invite n3 --yes')"
+	echo "the same line has replaced a damaged node"
+fi
+kill $head
 
 # Signs one level after the other through the load balancer, until the upgrade is complete. Then signs once with each node.
 bake() {

@@ -1,4 +1,4 @@
-//! Bakers move to Quorate with the commands of `docs/migrate.md`, `docs/new-keys.md` and `docs/install.md`.
+//! Bakers move to Quorate with the commands of `docs/migrate.md`, `docs/new-keys.md` and `docs/by-hand.md`.
 
 mod bakery;
 
@@ -183,11 +183,7 @@ async fn a_baker_with_local_keys_moves_in_and_votes_r42() {
     bakery
         .paste("sed -i 's#http://#ledger://#' $WALLET/secret_keys; systemctl restart octez-baker");
     assert_eq!(bakery.attest(1), "514 old");
-    bakery.paste(
-        shell_blocks(include_str!("../docs/install.md"))
-            .last()
-            .unwrap(),
-    );
+    bakery.paste(block_after(include_str!("../docs/by-hand.md"), "**8. "));
     assert_eq!(bakery.attest(1), "515 quorate");
 }
 

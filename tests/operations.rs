@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operations.md`.
+//! Runs the commands of `docs/by-hand.md` that change a cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::new_node::{NewNode, configure};
 use crate::page::shell_blocks;
 use crate::world::{World, attestation, insist, level_round, quorate};
 
-const PAGE: &str = include_str!("../docs/operations.md");
+const PAGE: &str = include_str!("../docs/by-hand.md");
 
 /// The shell blocks of the page, and the values of its variables.
 struct Page {
@@ -54,7 +54,8 @@ async fn the_commands_of_the_operations_page_work() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
-    let blocks = shell_blocks(PAGE).into_iter().map(str::to_owned);
+    let (_, section) = PAGE.split_once("## Change a cluster").unwrap();
+    let blocks = shell_blocks(section).into_iter().map(str::to_owned);
     let mut page = Page {
         blocks: blocks.collect(),
         variables: BTreeMap::new(),

@@ -1,5 +1,8 @@
-//! Asks an octez-node for the head of the chain.
+//! Asks an octez-node for the head of the chain, and about bakers.
 
+pub(crate) mod baker;
+
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
@@ -25,8 +28,8 @@ const AGE_MAX: Duration = Duration::from_secs(90);
 /// The time limit for a request. An octez-node is slow while it validates a block.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The maximum size of a response. A header has less than two kilobytes.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+/// The maximum size of a response. The attestations of a block have some hundred kilobytes.
+const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// The RPC address of an octez-node, and the chain that it must be on.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -110,8 +113,37 @@ impl OctezNode {
         Ok((*chain, head.level))
     }
 
+    /// Reads an address, which may lack its port, and asks the node for its chain.
+    pub(crate) async fn find(text: &str) -> Result<Self, ExitError> {
+        let full = match text.parse::<IpAddr>() {
+            Ok(address) => SocketAddr::new(address, 8732).to_string(),
+            Err(_) if !text.contains([':', '/']) => format!("{text}:8732"),
+            Err(_) => text.to_owned(),
+        };
+        let mut node: Self = full.parse().map_err(ExitError::failed)?;
+        if node.chain == ChainId::MAINNET {
+            let head = node.ask::<Header>("/chains/main/blocks/head/header").await;
+            node.chain = head.map_err(|error| match error.what.starts_with("no octez-node answers") {
+                true => ExitError::failed(format!(
+                    "It does not answer at {}.\noctez-node answers other machines only if you start it with --rpc-addr 0.0.0.0",
+                    node.name()
+                )),
+                false => error,
+            })?.chain_id;
+        }
+        Ok(node)
+    }
+
+    /// Returns the text for `octez_node` and `--head`. It may have a password.
+    pub(crate) fn setting(&self) -> String {
+        match self.chain {
+            ChainId::MAINNET => self.node.to_string(),
+            chain => format!("{chain}={}", self.node),
+        }
+    }
+
     /// Returns the address for messages. The rest of the URL may have a password or the key of an account.
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let url = reqwest::Url::parse(&self.node.to_string());
         url.map_or_else(
             |_wrong| String::new(),

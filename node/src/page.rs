@@ -10,7 +10,8 @@ use raft_store::state_machine::StateRef;
 use tezos::PublicKeyHash;
 
 use crate::admin::{Admin, NodeReport, Outlook, Status, duration, leader_clock, status};
-use crate::health::{Check, Health, Monitor};
+use crate::health::{Check, Health, Monitor, Pages};
+use crate::load_balancers;
 use crate::metrics::Metrics;
 
 const STYLE: &str = include_str!("page/style.css");
@@ -122,7 +123,7 @@ fn nodes(status: &Status) -> Markup {
                 tr { th { "Node" } th { "Role" } th { "Keys" } th { "Last message" } th { "Address" } }
                 @for node in &status.nodes {
                     tr {
-                        td { (node.id) }
+                        td { (node.id) @if node.name != format!("n{}", node.id) { " " (node.name) } }
                         td class=[(node.role == "unknown").then_some("bad")] {
                             @if node.role == "unknown" { "does not respond" } @else { (node.role) }
                         }
@@ -184,5 +185,19 @@ fn unsigned(status: &Status) -> Markup {
             @if status.unsigned.is_empty() { p { "None in the last day." } }
             ul { @for unsigned in &status.unsigned { li { (with_code(&unsigned.to_string())) } } }
         }
+    }
+}
+
+impl Pages for Admin {
+    fn page(&self, monitor: &Monitor) -> String {
+        render(self, monitor, &self.metrics)
+    }
+
+    fn haproxy(&self) -> Option<String> {
+        load_balancers::haproxy(&self.config, &status(self).hosts())
+    }
+
+    fn checked_by(&self, client: std::net::IpAddr) {
+        self.notes.lock().checked_by(client);
     }
 }

@@ -48,10 +48,11 @@ use crate::exit::{Exit, ExitError};
 use crate::health::{Facts, Monitor, Ops, serve_ops};
 use crate::http_server::tls::Certificate;
 use crate::metrics::Metrics;
+use crate::peers::guests::SharedHost;
 use crate::peers::tls_transport::TlsTransport;
 use crate::power::PowerGauges;
 use crate::problems::Problems;
-use crate::{page, power, telemetry};
+use crate::{power, telemetry};
 pub use capabilities::watch as watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
@@ -140,7 +141,7 @@ async fn run(
     let mut signals = signals.map_err(|error| io_error("cannot catch signals", &error))?;
     let reopening = reopen_audit(hangup, audit.clone());
     let keyring = Arc::clone(&keys.keyring);
-    let cluster = join(&config, data_dir, listeners.peers, audit.clone()).await?;
+    let (cluster, host) = join(&config, data_dir, listeners.peers, audit.clone()).await?;
     keyring.start(&config.data_dir, config.times.sign_timeout);
     let drain = Drain::new(config.times.clone());
     let socket = config.admin_socket();
@@ -153,19 +154,19 @@ async fn run(
     let problems = Problems::default();
     problems.set_source("log.level", config.log.level.clone().err());
     let monitor = Monitor::start(Facts::source(&cluster), &config.times);
-    let admin = Arc::new(Admin {
-        cluster: cluster.clone(),
-        keyring: Arc::clone(&keyring),
-        times: config.times.clone(),
-        address: config.peers_address.clone(),
-        metrics: Arc::clone(&metrics),
-        problems: problems.clone(),
-    });
-    let page = {
-        let (admin, monitor, metrics) = (Arc::clone(&admin), monitor.clone(), Arc::clone(&metrics));
-        Arc::new(move || page::render(&admin, &monitor, &metrics))
-    };
-    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), page);
+    let admin = Admin::new(
+        &config,
+        cluster.clone(),
+        Arc::clone(&keyring),
+        Arc::clone(&metrics),
+        problems.clone(),
+    );
+    host.set(Arc::<Admin>::downgrade(&admin)).ok();
+    let ops = Ops::new(
+        monitor.clone(),
+        Arc::clone(&metrics),
+        Arc::<Admin>::clone(&admin),
+    );
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         signer = %config.signer.listen,
@@ -201,6 +202,8 @@ async fn run(
         let hangup = catch_hangup().map_err(|error| io_error("cannot catch signals", &error))?;
         tasks.spawn(certificate.watch(hangup, problems.clone(), gauge));
     }
+    tasks.spawn(admin::share_notes(Arc::clone(&admin)));
+    tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
     let ended = drain.ended();
     tasks.spawn(async move {
         if let Err(error) = admin::serve(listeners.admin, admin, ended).await {
@@ -300,11 +303,12 @@ async fn join(
     data_dir: DataDir,
     listener: TcpListener,
     audit: Option<Arc<AuditFile>>,
-) -> Result<Cluster, ExitError> {
+) -> Result<(Cluster, SharedHost), ExitError> {
     let transport = TlsTransport::new(data_dir.identity().key(), listener).map_err(|error| {
         let text = format!("this node's key cannot be used for TLS: {error}");
         ExitError::new(Exit::Damaged, text)
     })?;
+    let host = Arc::clone(&transport.host);
     let setup = Setup {
         data_dir,
         transport,
@@ -314,7 +318,7 @@ async fn join(
         audit: audit.map(|audit| -> Arc<dyn AuditSink> { audit }),
         address: config.peers_address.clone(),
     };
-    Cluster::start(setup).await
+    Ok((Cluster::start(setup).await?, host))
 }
 
 fn io_error(text: &str, error: &io::Error) -> ExitError {

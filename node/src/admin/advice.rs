@@ -7,9 +7,44 @@ use raft_store::state::NodeStatus;
 
 use super::signing::{Outlook, Signing};
 use super::types::{NodeReport, Status};
+use crate::exit::{Exit, ExitError};
 use crate::peers::tls_transport::OTHER_VERSION;
 
 impl Status {
+    /// Returns the name of this node.
+    pub(crate) fn own_name(&self) -> &str {
+        let own = self.nodes.iter().find(|node| self.me == Some(node.id));
+        own.map_or("this node", |node| &node.name)
+    }
+
+    /// Returns the id and the host of each voter.
+    pub(crate) fn hosts(&self) -> Vec<(u64, &str)> {
+        let voters = self.nodes.iter().filter(|node| node.votes);
+        voters
+            .filter_map(|node| Some((node.id, node.address.rsplit_once(':')?.0)))
+            .collect()
+    }
+
+    /// Returns the id of the node with this name, address or id. An id need not be a member any more.
+    pub(crate) fn find(&self, text: &str) -> Result<u64, ExitError> {
+        let mut found = self.nodes.iter().filter(|node| {
+            let host = node
+                .address
+                .rsplit_once(':')
+                .map(|(host, _)| host.trim_matches(['[', ']']));
+            node.name.eq_ignore_ascii_case(text) || node.address == text || host == Some(text)
+        });
+        let what = match (text.parse(), found.next(), found.next()) {
+            (Ok(id), ..) | (_, Some(&NodeReport { id, .. }), None) => return Ok(id),
+            (_, None, _) => "is not the id of a node, nor its name or address",
+            _ => "stands for several nodes, so use an id",
+        };
+        Err(ExitError::new(
+            Exit::Config,
+            format!("{text:?} {what}; see `quorate cluster status`"),
+        ))
+    }
+
     /// Returns the number of enabled keys that no responding node can sign with.
     pub fn keys_without_signer(&self) -> usize {
         let nodes = || self.nodes.iter().filter(|node| node.role != "unknown");
@@ -169,7 +204,7 @@ impl Status {
             }
             if node.status == NodeStatus::Voter && node.role == "unknown" {
                 advice.push(format!(
-                    "node {} does not respond; if it is lost, run `quorate init --join {}` on a new \
+                    "node {} does not respond; if it is lost, run `quorate invite`. By hand: run `quorate init --join {}` on a new \
                      machine, then `quorate cluster replace {} MEMBER` here, with the line that it prints",
                     node.id, self.member, node.id
                 ));
@@ -189,6 +224,17 @@ impl Status {
             }
         }
         advice
+    }
+}
+
+impl NodeReport {
+    /// Returns its name and its address.
+    pub(crate) fn describe(&self) -> String {
+        format!(
+            "{} ({})",
+            self.name,
+            crate::invitation::short(&self.address)
+        )
     }
 }
 

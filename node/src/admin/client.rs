@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft_store::command::OperatorCommand;
+use raft_store::member::Fingerprint;
 use raft_store::replica::Committed;
 use raft_store::types::EntryId;
 use serde::Serialize;
@@ -20,6 +21,7 @@ use super::watermarks::WatermarkExport;
 use crate::cluster::{MemberSpec, OutstandingGrants};
 use crate::exit::ExitError;
 use crate::http_client;
+use crate::invitation::Invitation;
 
 /// A client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.
@@ -108,6 +110,30 @@ impl AdminClient {
     /// Returns the proof of possession of a BLS key.
     pub async fn prove(&self, key: PublicKeyHash) -> Result<Signature, ExitError> {
         self.post("/keys/prove", &key).await
+    }
+
+    /// Sends secret keys to the nodes with these node keys. Returns what has failed.
+    pub async fn send_keys(
+        &self,
+        nodes: &[Fingerprint],
+        keys: &[PublicKeyHash],
+    ) -> Result<Vec<String>, ExitError> {
+        let request = self.http.post(url("/keys/send")).json(&(nodes, keys));
+        // HSMs generate an RSA key for each.
+        self.send(request.timeout(Duration::from_secs(600))).await
+    }
+
+    pub(crate) async fn invitation(&self) -> Result<Option<Invitation>, ExitError> {
+        self.send(self.http.get(url("/invitation"))).await
+    }
+
+    /// Replaces the invitation, unless it differs from the one that was `seen`.
+    pub(crate) async fn replace_invitation(
+        &self,
+        seen: Option<&Invitation>,
+        new: Option<&Invitation>,
+    ) -> Result<(), ExitError> {
+        self.post("/invitation", &[seen, new]).await
     }
 
     async fn post<A: DeserializeOwned>(

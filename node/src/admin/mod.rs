@@ -7,22 +7,33 @@ mod advice;
 mod client;
 mod clocks;
 mod error;
+mod inviting;
 mod key_status;
+mod notes;
 mod report;
+mod sending;
 mod serve;
 mod signing;
 mod types;
 mod watermarks;
 
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use raft_store::disk;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 pub use advice::duration;
 pub use client::AdminClient;
 pub use clocks::leader_clock;
+pub(crate) use inviting::complete_invitations;
 pub use key_status::{NodeKeyStatus, check_no_token_has, key_set_to_deterministic};
+pub(crate) use notes::share_notes;
 pub use report::status;
 pub use serve::{bind, serve};
-pub use signing::{Outlook, Signing};
+pub use signing::{LEVEL_S, Outlook, Signing};
 pub use types::{
     AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports,
     NodeReport, ReloadResponse, Status, UnsignedRequest, WatermarkReport,
@@ -30,8 +41,9 @@ pub use types::{
 pub use watermarks::{ExportedKey, FORMAT as EXPORT_FORMAT, WatermarkExport};
 
 use crate::cluster::Cluster;
-use crate::config::Times;
+use crate::config::{Config, Times};
 use crate::keys::Keyring;
+use crate::keys::delivery::Inbox;
 use crate::metrics::Metrics;
 use crate::problems::Problems;
 
@@ -50,4 +62,46 @@ pub struct Admin {
     pub metrics: Arc<Metrics>,
     /// What its parts report.
     pub problems: Problems,
+    pub(crate) config: Config,
+    pub(crate) notes: Mutex<notes::Notes>,
+    invitation: Mutex<inviting::Open>,
+    inbox: tokio::sync::Mutex<Inbox>,
+}
+
+impl Admin {
+    /// Creates it with the names and the invitation that the node has stored.
+    pub(crate) fn new(
+        config: &Config,
+        cluster: Cluster,
+        keyring: Arc<Keyring>,
+        metrics: Arc<Metrics>,
+        problems: Problems,
+    ) -> Arc<Self> {
+        let admin = Arc::new(Self {
+            times: config.times.clone(),
+            address: config.peers_address.clone(),
+            config: config.clone(),
+            notes: Mutex::new(notes::Notes::load(&config.data_dir)),
+            invitation: Mutex::new(inviting::Open::load(cluster.data_dir())),
+            inbox: tokio::sync::Mutex::default(),
+            cluster,
+            keyring,
+            metrics,
+            problems,
+        });
+        let receiver: Weak<Self> = Arc::downgrade(&admin);
+        admin.cluster.set_key_receiver(receiver);
+        admin
+    }
+}
+
+/// Reads a file that decides nothing about signatures. The node works without it.
+fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let read = serde_json::from_slice(&std::fs::read(path).ok()?);
+    read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file"))
+        .ok()
+}
+
+fn store(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
+    disk::write_atomically(path, &[&serde_json::to_vec(value)?])
 }

@@ -61,6 +61,9 @@ pub fn status(admin: &Admin) -> Status {
         settling: is_connecting(admin, &view) || is_reporting(admin, &view),
         bootstrap_on: bootstrap_on(admin, &view),
     };
+    status
+        .warnings
+        .extend(admin.unbalanced(&view, &status.nodes));
     status.signing = signing(admin, &status, &recent);
     status
 }
@@ -114,6 +117,7 @@ fn node(admin: &Admin, view: &View, id: u64, member: &Member) -> NodeReport {
     };
     NodeReport {
         id,
+        name: admin.name_of(view, id, member.fingerprint),
         address: match hello {
             Some(hello) => hello.address.clone(),
             None if own => admin.address.clone(),

@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use raft_store::command::{ApplyOutcome, OperatorCommand};
+use raft_store::member::Fingerprint;
 use raft_store::policy::{ProveRequest, Requester};
 use raft_store::replica::Committed;
 use raft_store::state::Chains;
@@ -27,6 +28,7 @@ use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse
 use super::watermarks::WatermarkExport;
 use super::{Admin, key_status, report};
 use crate::cluster::{MemberSpec, OutstandingGrants, after};
+use crate::invitation::Invitation;
 use crate::reply::{Known, Reply};
 use crate::request::SignerRequest;
 
@@ -66,6 +68,8 @@ pub async fn serve(
         .route("/keys/reload", post(reload))
         .route("/keys/status", post(key_statuses))
         .route("/keys/prove", post(prove))
+        .route("/keys/send", post(send_keys))
+        .route("/invitation", get(invitation).post(replace_invitation))
         .route("/commands", post(propose))
         .route("/outstanding", post(outstanding))
         .with_state(admin);
@@ -251,6 +255,30 @@ async fn key_statuses(
     Json(key_status::query_all_nodes(&admin, &keys).await)
 }
 
+async fn send_keys(
+    State(admin): State<Arc<Admin>>,
+    Json((nodes, keys)): Json<(Vec<Fingerprint>, Vec<PublicKeyHash>)>,
+) -> Result<Json<Vec<String>>, ApiError> {
+    let failures = admin.send_keys(&nodes, &keys).await;
+    failures
+        .map(Json)
+        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+}
+
+async fn invitation(State(admin): State<Arc<Admin>>) -> Json<Option<Invitation>> {
+    Json(admin.invitation())
+}
+
+async fn replace_invitation(
+    State(admin): State<Arc<Admin>>,
+    Json([seen, new]): Json<[Option<Invitation>; 2]>,
+) -> Result<Json<()>, ApiError> {
+    let replaced = admin.replace_invitation(seen.as_ref(), new);
+    replaced
+        .map(Json)
+        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+}
+
 async fn prove(
     State(admin): State<Arc<Admin>>,
     Json(key): Json<PublicKeyHash>,
@@ -280,13 +308,13 @@ async fn prove(
 }
 
 impl Admin {
-    fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         after(self.times.operator_deadline)
     }
 
     /// Waits until this node has applied everything that was committed before, or for `within`. A node that
     /// has just started does not reach the leader yet, so it tries again.
-    async fn is_up_to_date(&self, within: Duration) -> bool {
+    pub(super) async fn is_up_to_date(&self, within: Duration) -> bool {
         let until = after(within);
         while self.cluster.confirm(until).await.is_err() {
             if Instant::now() >= until {

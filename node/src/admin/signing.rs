@@ -23,7 +23,7 @@ const MISSED_S: u64 = 3600;
 /// A baker that got more signatures than this in an hour needs one at least every few minutes.
 const BUSY: u32 = 30;
 /// The time between two levels on Mainnet.
-const LEVEL_S: u64 = 6;
+pub const LEVEL_S: u64 = 6;
 
 /// Whether the baker gets signatures: the first line of the status.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]

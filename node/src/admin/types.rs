@@ -201,6 +201,9 @@ pub struct UnsignedRequest {
 pub struct NodeReport {
     /// Its id.
     pub id: u64,
+    /// What people call it.
+    #[serde(default)]
+    pub name: String,
     /// The address for other nodes.
     pub address: String,
     /// The fingerprint of its key.

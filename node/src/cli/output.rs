@@ -43,7 +43,7 @@ pub(super) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
         let what = "cannot ask for confirmation without a terminal; use `--yes`";
         return Err(ExitError::new(Exit::Config, what));
     }
-    let answer = ask(&format!("{question} Type yes to continue: "))?;
+    let answer = ask(&format!("{question} Type yes to continue: ")).unwrap_or_default();
     match answer.to_lowercase().as_str() {
         "yes" | "y" => Ok(()),
         _ => Err(ExitError::failed("canceled; nothing was changed")),
@@ -75,10 +75,13 @@ pub(super) fn confirm_despite(
 pub(super) fn ask(question: &str) -> Result<String, ExitError> {
     write!(io::stderr(), "{question}").ok();
     let mut answer = String::new();
-    io::stdin()
+    let bytes = io::stdin()
         .read_line(&mut answer)
         .map_err(|error| ExitError::io(format!("cannot read the terminal: {error}")))?;
-    Ok(trim(&answer).to_owned())
+    match bytes {
+        0 => Err(ExitError::failed("canceled")),
+        _ => Ok(trim(&answer).to_owned()),
+    }
 }
 
 /// Asks for a password without showing it.

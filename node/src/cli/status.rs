@@ -101,11 +101,12 @@ fn print_table(nodes: &[NodeReport]) {
         "keys",
         "version",
         "log format",
+        "name",
         "",
     ];
     let mut rows = vec![head.map(str::to_owned)];
     rows.extend(nodes.iter().map(row));
-    let mut widths = [0; 10];
+    let mut widths = [0; 11];
     for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = cell.chars().count().max(*width);
@@ -120,7 +121,7 @@ fn print_table(nodes: &[NodeReport]) {
     }
 }
 
-fn row(node: &NodeReport) -> [String; 10] {
+fn row(node: &NodeReport) -> [String; 11] {
     let number =
         |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
     let usable = node.can_sign.values().filter(|can_sign| **can_sign).count();
@@ -150,6 +151,7 @@ fn row(node: &NodeReport) -> [String; 10] {
         format!("{usable} of {}", node.can_sign.len()),
         node.version.clone().unwrap_or_else(|| "-".to_owned()),
         formats.join(","),
+        node.name.clone(),
         notes.join(", "),
     ]
 }

@@ -15,7 +15,7 @@ use crate::config::Config;
 use crate::exit::{Exit, ExitError};
 
 /// The data directory of the package. It belongs to the user of the service.
-const PACKAGE_DIR: &str = "/var/lib/quorate";
+pub(super) const PACKAGE_DIR: &str = "/var/lib/quorate";
 
 /// Makes this process the owner of the node, if root has started it.
 ///
@@ -94,6 +94,16 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Returns the error for a command that only root can run.
+pub(super) fn needs_root() -> ExitError {
+    let words: Vec<_> = std::env::args_os().skip(1).collect();
+    let words = words.join(" ".as_ref());
+    ExitError::new(
+        Exit::Config,
+        format!("this needs root. Run: sudo quorate {}", words.display()),
+    )
 }
 
 fn other_user(dir: &Path) -> ExitError {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::member::RaftNode;
 use super::{Cluster, Inner, View};
 use crate::keys::KeyStatus;
+use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
 use crate::reply::Reply;
 use crate::request::SignerRequest;
@@ -43,6 +44,8 @@ enum ForwardedAction {
     /// Report the last applied entry, after a majority has confirmed the leader:
     /// `Result<Option<u64>, CommitError>`.
     Confirm,
+    /// Take a step to receive a secret key: `Result<Receipt, String>`.
+    Receive(PublicKeyHash, Delivery),
 }
 
 /// The origin of a forwarded request, and the time that is left for it.
@@ -67,7 +70,29 @@ pub trait KeyHolder: Send + Sync {
     fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus>;
 }
 
+/// The part of a node that stores the keys which other nodes send.
+pub(crate) trait KeyReceiver: Send + Sync {
+    /// Takes one step of a delivery from the node `from`.
+    fn receive(
+        self: Arc<Self>,
+        from: u64,
+        key: PublicKeyHash,
+        step: Delivery,
+    ) -> BoxFuture<'static, Result<Receipt, String>>;
+}
+
 impl Cluster {
+    /// Sends one step of the delivery of a key. An HSM may need long for it.
+    pub(crate) async fn deliver(
+        &self,
+        to: u64,
+        key: PublicKeyHash,
+        step: Delivery,
+    ) -> Result<Result<Receipt, String>, CallError> {
+        self.call(to, ForwardedAction::Receive(key, step), REMAINING_MAX)
+            .await
+    }
+
     /// Forwards a request for a signature to node `to`.
     ///
     /// # Errors
@@ -226,6 +251,19 @@ impl Inner {
             ForwardedAction::KeyStatus(hashes) => codec::encode(&keys()?.key_status(&hashes)),
             ForwardedAction::Propose(command) => {
                 codec::encode(&replica.propose(command, deadline).await)
+            }
+            ForwardedAction::Receive(key, step) => {
+                let receiver = self
+                    .key_receiver
+                    .get()
+                    .and_then(|receiver| receiver.upgrade());
+                let starting = || CallError::NotHandled("this node is starting".to_owned());
+                codec::encode(
+                    &receiver
+                        .ok_or_else(starting)?
+                        .receive(from, key, step)
+                        .await,
+                )
             }
             ForwardedAction::Confirm => {
                 let confirmed = replica.confirm(deadline).await;

@@ -133,7 +133,7 @@ impl Inner {
             peer_addresses: self.peers.addresses(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock: (self.clock)(),
-            more: BTreeMap::new(),
+            more: self.more.lock().clone(),
         };
         NumberedHello {
             sequence: *sequence,

@@ -25,7 +25,7 @@ pub mod view;
 pub(crate) mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use std::{fmt, future};
 
@@ -42,8 +42,8 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::bootstrap::{BootstrapError, MemberSpec};
 pub use self::capabilities::Capabilities;
-pub(crate) use self::forward::after;
 pub use self::forward::{Forwarded, KeyHolder};
+pub(crate) use self::forward::{KeyReceiver, after};
 use self::leadership::Transfer;
 pub use self::leadership::TransferError;
 pub use self::lost_clusters::OldNode;
@@ -100,6 +100,9 @@ struct Inner {
     view: watch::Sender<View>,
     capabilities: watch::Sender<Capabilities>,
     key_holder: Mutex<Option<Arc<dyn KeyHolder>>>,
+    key_receiver: OnceLock<Weak<dyn KeyReceiver>>,
+    /// The field `more` of its hellos.
+    more: Mutex<BTreeMap<u8, Vec<u8>>>,
     transfer: Mutex<Option<Transfer>>,
     /// Why this node must stop.
     exit_error: watch::Sender<Option<ExitError>>,
@@ -162,6 +165,16 @@ impl Cluster {
     /// Sets the part of this node that has its keys.
     pub fn set_key_holder(&self, key_holder: Arc<dyn KeyHolder>) {
         self.0.key_holder.lock().replace(key_holder);
+    }
+
+    /// Sets the part of this node that stores the keys which other nodes send.
+    pub(crate) fn set_key_receiver(&self, receiver: Weak<dyn KeyReceiver>) {
+        self.0.key_receiver.set(receiver).ok();
+    }
+
+    /// Adds something to all later hellos. Versions that do not know its tag ignore it.
+    pub(crate) fn add_to_hellos(&self, tag: u8, bytes: Vec<u8>) {
+        self.0.more.lock().insert(tag, bytes);
     }
 
     /// Waits until this node must stop, and returns why. It signs nothing from then on.

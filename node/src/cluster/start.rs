@@ -74,6 +74,8 @@ impl Cluster {
             view: watch::Sender::new(View::default()),
             capabilities: watch::Sender::new(Capabilities::default()),
             key_holder: Mutex::default(),
+            key_receiver: OnceLock::new(),
+            more: Mutex::default(),
             transfer: Mutex::default(),
             exit_error: watch::Sender::new(None),
             append_at: Mutex::new(Instant::now()),

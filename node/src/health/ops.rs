@@ -1,5 +1,6 @@
 //! The port for health, metrics and status. It is read-only.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,22 +23,31 @@ use crate::reply;
 /// The maximum number of connections.
 pub(crate) const CONNECTIONS_MAX: usize = 32;
 
-/// Returns the page for people, as HTML.
-type PageSource = Arc<dyn Fn() -> String + Send + Sync>;
+/// What the port needs from the rest of the node.
+pub(crate) trait Pages: Send + Sync {
+    /// Returns the page for people, as HTML.
+    fn page(&self, monitor: &Monitor) -> String;
+
+    /// Returns the configuration of HAProxy, if this node has one.
+    fn haproxy(&self) -> Option<String>;
+
+    /// Notes who has asked whether this node is ready.
+    fn checked_by(&self, client: IpAddr);
+}
 
 /// The routes of the port.
 pub(crate) struct Ops {
     monitor: Monitor,
     metrics: Arc<Metrics>,
-    page: PageSource,
+    pages: Arc<dyn Pages>,
 }
 
 impl Ops {
-    pub(crate) fn new(monitor: Monitor, metrics: Arc<Metrics>, page: PageSource) -> Arc<Self> {
+    pub(crate) fn new(monitor: Monitor, metrics: Arc<Metrics>, pages: Arc<dyn Pages>) -> Arc<Self> {
         Arc::new(Self {
             monitor,
             metrics,
-            page,
+            pages,
         })
     }
 
@@ -54,9 +64,18 @@ impl Handler for Ops {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let health = self.monitor.health();
         let response = match request.uri().path() {
-            "/" => html((self.page)()),
+            "/" => html(self.pages.page(&self.monitor)),
+            "/haproxy.cfg" => match self.pages.haproxy() {
+                Some(text) => reply::text(StatusCode::OK, "text/plain; charset=utf-8", text),
+                None => reply::empty(StatusCode::NOT_FOUND),
+            },
             "/livez" => health_response(self.monitor.is_alive(), &health, &[]),
-            "/readyz" => health_response(health.is_ready(), &health, &health.failed),
+            "/readyz" => {
+                if let Some(client) = request.extensions().get::<SocketAddr>() {
+                    self.pages.checked_by(client.ip().to_canonical());
+                }
+                health_response(health.is_ready(), &health, &health.failed)
+            }
             "/leader" => health_response(health.leads, &health, &[]),
             "/metrics" => self.metrics(),
             "/status" => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),

@@ -187,11 +187,7 @@ async fn probe(facts: Facts) -> Probe {
     let source: Source = Arc::new(move || shared.lock().unwrap().clone());
     let monitor = Monitor::start(source, &Times::default());
     let metrics = Arc::new(Metrics::default());
-    let ops = Ops::new(
-        monitor.clone(),
-        Arc::clone(&metrics),
-        Arc::new(|| "page".to_owned()),
-    );
+    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), Arc::new(NoPages));
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(serve_ops(listener, ops, stopped));
     Probe {
@@ -375,4 +371,18 @@ async fn every_series_exists_before_its_first_count() {
         .iter()
         .find(|(series, value)| series.contains("_refusals_") && *value == "0");
     assert_eq!(never, None);
+}
+
+struct NoPages;
+
+impl Pages for NoPages {
+    fn page(&self, _: &Monitor) -> String {
+        String::new()
+    }
+
+    fn haproxy(&self) -> Option<String> {
+        None
+    }
+
+    fn checked_by(&self, _: std::net::IpAddr) {}
 }

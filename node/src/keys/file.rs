@@ -158,7 +158,7 @@ pub fn public_keys(dir: &Path, password: &Password) -> Result<Vec<PublicKey>, Ex
 }
 
 /// Reads a key file without decrypting the key.
-fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
+pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
     let bytes = read_private(path, 0o077, FILE_BYTES_MAX)?;
     let text = input::text(&bytes).map_err(|what| damaged(path, &format!("it {what}")))?;
     let line = trim(&text);

@@ -8,6 +8,7 @@
 //! a key are private to the signer that took the message out of a grant or a permit.
 
 pub mod credential;
+pub(crate) mod delivery;
 mod error;
 pub mod file;
 pub mod file_lock;

@@ -19,8 +19,11 @@ use tokio_rustls::server::TlsStream;
 
 use super::addresses::Addresses;
 use super::connection::{self, set_options};
+use super::guests::{self, Host, SharedHost};
 use super::pins::PinSet;
-use super::tls::{OwnKey, STRANGERS, server_config, strangers_server_config};
+use super::tls::{
+    GUESTS, OwnKey, STRANGERS, guests_server_config, server_config, strangers_server_config,
+};
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 use crate::admission::{Admission, Ticket};
 use crate::http_client::describe;
@@ -39,11 +42,13 @@ pub const OPEN_FILES_MAX: usize = 2 * MEMBERS_MAX + STRANGERS_MAX;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// How this node accepts its peers, and nodes of other clusters.
+/// How this node accepts its peers, nodes of other clusters, and invited machines.
 #[derive(Clone, Debug)]
 pub struct Acceptors {
     pub(super) peers: Arc<ServerConfig>,
     strangers: Arc<ServerConfig>,
+    guests: Arc<ServerConfig>,
+    pub(super) host: SharedHost,
 }
 
 impl Acceptors {
@@ -55,6 +60,8 @@ impl Acceptors {
         Ok(Self {
             peers: Arc::new(server_config(own_key, pins)?),
             strangers: Arc::new(strangers_server_config(own_key)?),
+            guests: Arc::new(guests_server_config(own_key)?),
+            host: SharedHost::default(),
         })
     }
 }
@@ -155,17 +162,29 @@ impl PeerService for ForStranger {
     }
 }
 
+/// Who a client says that it is, by its protocol.
+enum Client {
+    Peer,
+    Stranger,
+    Guest(Arc<dyn Host>),
+}
+
 impl Acceptor {
-    /// Completes the handshake, and returns whether the client uses the protocol for strangers.
-    async fn accept(&self, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, bool)> {
+    /// Completes the handshake. A guest is accepted only while an invitation is open.
+    async fn accept(&self, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Client)> {
         let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), tcp).await?;
-        let protocols = start.client_hello().alpn();
-        let is_stranger = protocols.is_some_and(|mut names| names.any(|name| name == STRANGERS));
-        let config = match is_stranger {
-            true => &self.tls.strangers,
-            false => &self.tls.peers,
+        let wants = |protocol: &[u8]| {
+            let protocols = start.client_hello().alpn();
+            protocols.is_some_and(|mut names| names.any(|name| name == protocol))
         };
-        Ok((start.into_stream(Arc::clone(config)).await?, is_stranger))
+        let (config, client) = match self.tls.host.get().and_then(|host| host.upgrade()) {
+            _ if wants(STRANGERS) => (&self.tls.strangers, Client::Stranger),
+            Some(host) if wants(GUESTS) && host.code().is_some() => {
+                (&self.tls.guests, Client::Guest(host))
+            }
+            _ => (&self.tls.peers, Client::Peer),
+        };
+        Ok((start.into_stream(Arc::clone(config)).await?, client))
     }
 
     /// Serves one connection. Drops `handshake` once the peer is known.
@@ -177,15 +196,17 @@ impl Acceptor {
     ) -> Result<(), BoxError> {
         set_options(&tcp)?;
         let accepted = timeout(HANDSHAKE_TIMEOUT, self.accept(tcp)).await;
-        let (stream, is_stranger) =
-            accepted.map_err(|_elapsed| "the TLS handshake took too long")??;
+        let (stream, client) = accepted.map_err(|_elapsed| "the TLS handshake took too long")??;
         let spki = stream
             .get_ref()
             .1
             .peer_certificates()
             .and_then(|chain| chain.first());
         let key = fingerprint_of(spki.ok_or("no client key")?);
-        if is_stranger {
+        if let Client::Guest(host) = client {
+            return Ok(guests::serve(stream, host).await?);
+        }
+        if let Client::Stranger = client {
             let service = ForStranger {
                 service: Arc::clone(&self.service),
                 has_asked: AtomicBool::new(false),

@@ -206,6 +206,17 @@ pub(super) fn any_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error>
     client(own_key, PinVerifier::Anyone, PROTOCOL)
 }
 
+/// The protocol of `quorate join`. Its two ends accept any key, and then prove a code to each other.
+pub(super) const GUESTS: &[u8] = b"quorate-join";
+
+pub(super) fn guests_server_config(own_key: &OwnKey) -> Result<ServerConfig, Error> {
+    server(own_key, PinVerifier::Anyone, GUESTS)
+}
+
+pub(super) fn guests_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
+    client(own_key, PinVerifier::Anyone, GUESTS)
+}
+
 fn client(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<ClientConfig, Error> {
     let mut config = ClientConfig::builder_with_provider(default_provider().into())
         .with_protocol_versions(&[&TLS13])?

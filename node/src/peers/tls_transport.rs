@@ -22,6 +22,7 @@ use tokio_rustls::client::TlsStream;
 use super::accept::{Acceptors, HANDSHAKE_TIMEOUT, serve};
 use super::addresses::Addresses;
 use super::connection::{Connection, set_options};
+use super::guests::SharedHost;
 use super::pins::PinSet;
 use super::tls::{OwnKey, any_client_config, client_config, strangers_client_config};
 use super::transport::{
@@ -35,6 +36,7 @@ pub struct TlsTransport {
     listener: Mutex<Option<TcpListener>>,
     clients: Mutex<BTreeMap<(u64, Member), Arc<PeerClient>>>,
     members: Addresses,
+    pub(crate) host: SharedHost,
 }
 
 impl TlsTransport {
@@ -48,6 +50,7 @@ impl TlsTransport {
             listener: Mutex::new(Some(listener)),
             clients: Mutex::default(),
             members: Addresses::default(),
+            host: SharedHost::default(),
         }))
     }
 
@@ -72,7 +75,8 @@ impl Transport for TlsTransport {
     ) -> Result<BoxFuture<'static, ()>, TransportError> {
         let mut listener = self.listener.lock();
         let listener = listener.take().ok_or("the peer port is served already")?;
-        let tls = Acceptors::new(&self.key, &pins)?;
+        let mut tls = Acceptors::new(&self.key, &pins)?;
+        tls.host = Arc::clone(&self.host);
         let members = self.members.clone();
         Ok(Box::pin(serve(listener, tls, pins, members, service)))
     }

@@ -13,7 +13,6 @@ use raft_store::member::Fingerprint;
 use raft_store::state::NodeStatus;
 use tokio::time::{Instant, sleep};
 
-use super::addresses;
 use crate::admin::{AdminClient, NodeReport, Status};
 use crate::cli::key::check;
 use crate::cli::status::settled;
@@ -21,29 +20,26 @@ use crate::cli::{output, with_node};
 use crate::cluster::MemberSpec;
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
+use crate::load_balancers;
 
 /// How long the command waits for the next step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which it asks the node for its status.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Parses pairs of an old node's id and a new node.
+/// Parses pairs of an old node and a new node.
 ///
 /// # Errors
 /// Returns an error if a pair is incomplete or invalid.
-pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, BTreeSet<u64>), ExitError> {
+pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<String>), ExitError> {
     let invalid = |what: String| ExitError::new(Exit::Config, what);
-    let (mut join, mut leave) = (Vec::new(), BTreeSet::new());
+    let (mut join, mut leave) = (Vec::new(), Vec::new());
     for pair in args.chunks(2) {
         let [id, member] = pair else {
             let what = "each old node needs a new one; use `quorate cluster replace ID MEMBER`";
             return Err(invalid(what.to_owned()));
         };
-        let Ok(id) = id.parse() else {
-            let what = format!("{id:?} is not the id of a node; see `quorate cluster status`");
-            return Err(invalid(what));
-        };
-        leave.insert(id);
+        leave.push(id.clone());
         join.push(member.parse()?);
     }
     Ok((join, leave))
@@ -53,12 +49,14 @@ pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, BTreeSet<
 pub(super) fn run(
     file: &Path,
     join: Vec<MemberSpec>,
-    leave: BTreeSet<u64>,
+    leave: &[String],
     yes: bool,
 ) -> Result<(), ExitError> {
     let config = Config::load(file)?;
     with_node(file, async |node| {
         let status = node.status().await?;
+        let leave = leave.iter().map(|text| status.find(text));
+        let leave: BTreeSet<u64> = leave.collect::<Result<_, _>>()?;
         check_responding(&status, &leave)?;
         for old in status.nodes.iter().filter(|node| leave.contains(&node.id)) {
             if responds(&status, old) && old.status < NodeStatus::Leaving {
@@ -78,7 +76,7 @@ pub(super) fn run(
 
 /// Prints what is still to do after a change. `status` is the last one.
 async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<(), ExitError> {
-    addresses::lines(config, &status)
+    load_balancers::lines(config, &status.hosts())
         .iter()
         .for_each(|line| output::line(line));
     let own = status.nodes.iter().find(|node| status.me == Some(node.id));
@@ -97,7 +95,10 @@ fn responds(status: &Status, node: &NodeReport) -> bool {
 
 /// Checks that every voter that stays responds. With one missing, the cluster could lose its
 /// majority in the middle of the change.
-fn check_responding(status: &Status, leave: &BTreeSet<u64>) -> Result<(), ExitError> {
+pub(in crate::cli) fn check_responding(
+    status: &Status,
+    leave: &BTreeSet<u64>,
+) -> Result<(), ExitError> {
     let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
     let missing = voters.iter().filter(|node| !responds(status, node));
     let missing: Vec<_> = missing.collect();

@@ -12,6 +12,7 @@ use crate::admin::{AdminClient, EXPORT_FORMAT, Status, WatermarkExport, duration
 use crate::cli::args::chain_and_first_level;
 use crate::cli::key::signer_files::SignerFile;
 use crate::cli::{output, with_node};
+use crate::config::Config;
 use crate::exit::ExitError;
 use crate::octez_node::OctezNode;
 use crate::peers::tls_transport;
@@ -24,7 +25,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, required = true, num_args = 1.., value_name = "FILE", value_parser = input::path_argument())]
     watermarks: Vec<PathBuf>,
     /// RPC address of an octez-node, for the current level. It must be on Mainnet, or on the chain
-    /// before the URL. May be repeated
+    /// before the URL. May be repeated. Default: `octez_node` of the configuration
     #[arg(long, value_name = "[CHAIN=]URL")]
     head: Vec<OctezNode>,
     /// The first level to sign on a chain, instead of asking an octez-node. May be repeated
@@ -39,8 +40,11 @@ pub(in crate::cli) struct Args {
 }
 
 impl Args {
-    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+    pub(super) fn run(mut self, file: &Path) -> Result<(), ExitError> {
         let old = read(&self.watermarks)?;
+        if self.head.is_empty() && self.first_level.is_empty() {
+            self.head.extend(Config::load(file)?.octez_node);
+        }
         with_node(file, |node| self.recover(node, old))
     }
 
@@ -119,7 +123,7 @@ impl Args {
 }
 
 /// Reads backups.
-fn read(files: &[PathBuf]) -> Result<OldCluster, ExitError> {
+pub(in crate::cli) fn read(files: &[PathBuf]) -> Result<OldCluster, ExitError> {
     let exports = files.iter().map(|file| {
         let failed = |what: String| ExitError::failed(format!("{}: {what}", file.display()));
         let SignerFile { name, text, .. } = SignerFile::read(file).map_err(ExitError::failed)?;

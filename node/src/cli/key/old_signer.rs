@@ -21,7 +21,7 @@ use crate::{http_client, input};
 
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum OldSigner {
+pub(in crate::cli) enum OldSigner {
     /// A port. People mix up HTTP and octez-signer's socket protocol, so it is asked in both.
     Port(Url),
     /// `unix:PATH`, the socket protocol on this machine.
@@ -38,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// The hash of zeros, whose key no signer has.
-const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
+pub(in crate::cli) const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
 
 impl FromStr for OldSigner {
     type Err = String;
@@ -81,7 +81,7 @@ impl fmt::Display for OldSigner {
 ///
 /// # Errors
 /// Returns an error if a signer has a key, or if a named one gives no clear answer.
-pub(super) async fn check_off(
+pub(in crate::cli) async fn check_off(
     named: &[OldSigner],
     keys: &[PublicKeyHash],
     now: &KeyReports,

@@ -2,9 +2,9 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use tezos::{DecryptError, EncryptedSecretKey, SecretKey};
+use tezos::{DecryptError, EncryptedSecretKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
 use super::super::{Exit, ExitError, output};
@@ -14,8 +14,8 @@ use crate::input;
 use crate::keys::password::{Password, read_passwords};
 
 /// Where to read a secret key, and its password.
-#[derive(Debug, clap::Args)]
-pub(super) struct SecretInput {
+#[derive(Debug, Default, clap::Args)]
+pub(in crate::cli) struct SecretInput {
     /// File with the secret key, such as octez's `secret_keys`. Default: standard input
     #[arg(long, value_name = "FILE", value_parser = input::path_argument())]
     file: Option<PathBuf>,
@@ -89,6 +89,61 @@ impl SecretInput {
         }
     }
 
+    /// Finds one key in a text that may have several. With its `name`, no password of another one is asked for.
+    pub(in crate::cli) fn find(
+        text: &str,
+        name: Option<&str>,
+        key: PublicKeyHash,
+        password_file: Option<&Path>,
+    ) -> Result<SecretKey, ExitError> {
+        let open = |secret: Result<Secret, String>| {
+            let secret = match secret.map_err(ExitError::failed)? {
+                Secret::Plain(secret) => secret,
+                Secret::Encrypted(encrypted) => {
+                    let mut input = Self {
+                        password_file: password_file.map(Path::to_owned),
+                        ..Self::default()
+                    };
+                    input.open()?;
+                    input.decrypt(&encrypted, None)?
+                }
+            };
+            match secret.public_key().hash() {
+                found if found == key => Ok(secret),
+                other => Err(ExitError::failed(format!(
+                    "This is the key of {other}.\nYour baker signs with {key}."
+                ))),
+            }
+        };
+        let names = secret_text::names(text);
+        if name.is_some() || names.len() < 2 {
+            return open(secret_text::find(text, name));
+        }
+        let mut all: Vec<_> = names
+            .iter()
+            .map(|name| (name, secret_text::find(text, Some(name))))
+            .collect();
+        all.sort_by_key(|(_, secret)| matches!(secret, Ok(Secret::Encrypted(_))));
+        let mut error = ExitError::failed(format!(
+            "It is none of these keys.\nYour baker signs with {key}."
+        ));
+        for (name, secret) in all {
+            match &secret {
+                Ok(Secret::Encrypted(other)) if other.curve() != key.curve() => continue,
+                Ok(Secret::Encrypted(_)) => {
+                    output::note(&format!("  The key {name:?} is encrypted."))
+                }
+                Ok(Secret::Plain(_)) | Err(_) => {}
+            }
+            match open(secret) {
+                Ok(secret) => return Ok(secret),
+                Err(locked) if locked.exit != Exit::Failed => error = locked,
+                Err(_other) => {}
+            }
+        }
+        Err(error)
+    }
+
     fn text(&self) -> Result<Zeroizing<String>, String> {
         let (place, bytes) = match (&self.file, &self.opened.file) {
             (Some(path), Some(file)) => {
@@ -96,7 +151,9 @@ impl SecretInput {
                 (path.display().to_string(), bytes)
             }
             _ if io::stdin().is_terminal() => {
-                return pasted().map_err(|error| format!("the terminal cannot be read: {error}"));
+                let question = "paste the secret key (it stays hidden), then press Enter: ";
+                return pasted(question, false)
+                    .map_err(|error| format!("the terminal cannot be read: {error}"));
             }
             _ => {
                 let bytes = input::bytes(io::stdin(), SECRET_BYTES_MAX);
@@ -160,14 +217,21 @@ impl SecretInput {
     }
 }
 
+/// Returns whether a `secret_keys` has the secret key with this name, and not the address of a signer.
+pub(in crate::cli) fn has(text: &str, name: &str) -> bool {
+    secret_text::find(text, Some(name)).is_ok()
+}
+
 /// Reads all lines of a pasted key. The shell would show the rest, and keep it in its history.
-fn pasted() -> io::Result<Zeroizing<String>> {
+pub(in crate::cli) fn pasted(
+    mut question: &str,
+    may_be_empty: bool,
+) -> io::Result<Zeroizing<String>> {
     let mut text = Zeroizing::new(String::with_capacity(SECRET_BYTES_MAX));
-    let mut question = "paste the secret key (it stays hidden), then press Enter: ";
     loop {
         let line = Zeroizing::new(rpassword::prompt_password(question)?);
         text.extend([line.as_str(), "\n"]);
-        if line.is_empty() && text.len() > 1 || !secret_text::continues(&text) {
+        if line.is_empty() && (may_be_empty || text.len() > 1) || !secret_text::continues(&text) {
             return Ok(text);
         }
         question = "no complete key yet; paste the rest, or press Enter: ";

@@ -40,6 +40,8 @@ fn shows_the_defaults(file: &Path, text: &str) {
         let own = [
             "rollback_guard_file",
             "audit_file",
+            "name",
+            "baker",
             "octez_node",
             "certificate",
             "key =",

@@ -2,25 +2,44 @@
 
 use std::net::SocketAddr;
 
-use crate::admin::Status;
 use crate::config::Config;
 
-const HAPROXY: &str = include_str!("../../../../deploy/haproxy.cfg");
-const NGINX: &str = include_str!("../../../../deploy/nginx.conf");
+const HAPROXY: &str = include_str!("../../deploy/haproxy.cfg");
+const NGINX: &str = include_str!("../../deploy/nginx.conf");
 /// The first node in these files.
 const EXAMPLE: &str = "10.0.0.1:6732";
 /// An address of the load balancer itself that may stand for this node.
 const EXAMPLE_STANDS_FOR: &str = "127.0.0.101";
 
 /// Returns the new lines, with the ports of this node.
-pub(super) fn lines(config: &Config, status: &Status) -> Vec<String> {
-    let voters = status.nodes.iter().filter(|node| node.votes);
-    let hosts = voters.filter_map(|node| {
-        let (host, _port) = node.address.rsplit_once(':')?;
-        Some((node.id, host))
-    });
-    let hosts: Vec<(u64, &str)> = hosts.collect();
-    new_lines(&hosts, config.signer.listen, config.ops_listen)
+pub(crate) fn lines(config: &Config, hosts: &[(u64, &str)]) -> Vec<String> {
+    new_lines(hosts, config.signer.listen, config.ops_listen)
+}
+
+/// Returns the whole configuration of HAProxy. That for nodes with HTTPS would need their certificates.
+pub(crate) fn haproxy(config: &Config, hosts: &[(u64, &str)]) -> Option<String> {
+    let is_server = |line: &&str| line.starts_with("    server n");
+    let lines = lines(config, hosts);
+    let servers = lines.iter().map(String::as_str).filter(is_server);
+    let others = HAPROXY.lines().skip(1).filter(|line| !is_server(line));
+    let first = "# HAProxy in front of your Quorate nodes. Fetch this file again when they change.";
+    let all: Vec<_> = [first]
+        .into_iter()
+        .chain(others)
+        .chain(servers)
+        .chain([""])
+        .collect();
+    (!hosts.is_empty() && config.signer.tls.is_none()).then(|| all.join("\n"))
+}
+
+/// Returns the commands that give HAProxy the configuration of this node.
+pub(crate) fn update(config: &Config) -> [String; 2] {
+    let host = config.peers_address.rsplit_once(':').unwrap_or_default().0;
+    let port = config.ops_listen.port();
+    [
+        format!("curl -fo /etc/haproxy/haproxy.cfg http://{host}:{port}/haproxy.cfg"),
+        "systemctl restart haproxy".to_owned(),
+    ]
 }
 
 fn new_lines(hosts: &[(u64, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {

@@ -1,0 +1,275 @@
+//! The invitation of this node: it answers the guests, and adds them when the operator has confirmed. The command may
+//! have ended by then.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use raft_store::command::{ApplyOutcome, OperatorCommand};
+use raft_store::data_dir::DataDir;
+use raft_store::member::{Fingerprint, Member};
+use raft_store::replica::system_clock;
+use raft_store::state::NodeStatus;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::{Admin, load, report, store};
+use crate::config::{is_host_and_port, node_name};
+use crate::invitation::{Code, Guest, Invitation, Visit, Welcome, firewall};
+use crate::keys::delivery::tokens;
+use crate::peers::guests::Host;
+use crate::peers::tls_transport::key_at;
+
+/// The file with the invitation, and the key of its node. A later node in this directory does not inherit it.
+const FILE: &str = "invitation.json";
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const NAMES_MAX: usize = 64;
+
+/// The open invitation.
+#[derive(Debug)]
+pub(super) struct Open {
+    invitation: Option<Invitation>,
+    /// The names that machines got, by address. Two may join at the same time.
+    names: BTreeMap<String, String>,
+}
+
+impl Open {
+    pub(super) fn load(dir: &DataDir) -> Self {
+        let stored: Option<(Fingerprint, Option<Invitation>)> = load(&dir.path().join(FILE));
+        let own = stored.filter(|(node, _)| *node == dir.fingerprint());
+        Self {
+            invitation: own.and_then(|(_, invitation)| invitation),
+            names: BTreeMap::new(),
+        }
+    }
+
+    fn valid(&self) -> Option<Invitation> {
+        let now_s = system_clock()().as_secs();
+        self.invitation
+            .clone()
+            .filter(|invitation| now_s < invitation.ends_at_s)
+    }
+}
+
+impl Admin {
+    pub(super) fn invitation(&self) -> Option<Invitation> {
+        self.invitation.lock().valid()
+    }
+
+    /// Replaces the invitation, if it is still the one that was seen. So a yes counts only for the guests in its question.
+    pub(super) fn replace_invitation(
+        &self,
+        seen: Option<&Invitation>,
+        new: Option<Invitation>,
+    ) -> Result<(), String> {
+        let mut open = self.invitation.lock();
+        if new.is_some() && open.valid().as_ref() != seen {
+            return Err(
+                "the invitation has changed meanwhile; run the same command again".to_owned(),
+            );
+        }
+        if new.as_ref().is_none_or(|new| new.guests.is_empty()) {
+            open.names.clear();
+        }
+        self.store_invitation(&mut open, new)
+    }
+
+    fn store_invitation(&self, open: &mut Open, new: Option<Invitation>) -> Result<(), String> {
+        let dir = self.cluster.data_dir();
+        store(&dir.path().join(FILE), &(dir.fingerprint(), &new))
+            .map_err(|error| error.to_string())?;
+        open.invitation = new;
+        Ok(())
+    }
+
+    /// Answers a machine that this node has reached at `address`. With a `fingerprint`, its node runs, and it takes a place.
+    fn welcome(
+        &self,
+        code: &Code,
+        address: String,
+        wish: Option<String>,
+        fingerprint: Option<Fingerprint>,
+    ) -> Result<Welcome, String> {
+        let status = report::status(self);
+        let last_id = self
+            .cluster
+            .view()
+            .borrow()
+            .nodes
+            .keys()
+            .max()
+            .copied()
+            .unwrap_or(1);
+        let mut open = self.invitation.lock();
+        let valid = open
+            .valid()
+            .filter(|invitation| invitation.code == *code && !invitation.is_used());
+        let mut invitation = valid.ok_or("the invitation has just ended")?;
+        let staying: Vec<_> = status
+            .nodes
+            .iter()
+            .filter(|node| !invitation.replaces.contains(&node.id))
+            .collect();
+        if let Some(node) = staying
+            .iter()
+            .find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
+        {
+            return Err(format!(
+                "this machine is {0}, which the cluster needs. To replace it, use `quorate invite {0}`.",
+                node.name
+            ));
+        }
+        let guests = invitation
+            .guests
+            .iter()
+            .map(|guest| (&guest.member.address, &guest.name));
+        let others = guests
+            .chain(&open.names)
+            .filter(|(at, _)| **at != address)
+            .map(|(_, name)| name);
+        let taken: Vec<_> = others
+            .chain(staying.iter().map(|node| &node.name))
+            .collect();
+        let numbered = (last_id..).skip(1).map(|id| format!("n{id}"));
+        let mut names = wish
+            .and_then(|wish| node_name(&wish).ok())
+            .into_iter()
+            .chain(numbered);
+        let name = names
+            .find(|name| !taken.contains(&name))
+            .unwrap_or_default();
+
+        let mut with_guest = invitation.clone();
+        let member = Member {
+            address: address.clone(),
+            fingerprint: fingerprint.unwrap_or_default(),
+        };
+        with_guest.admit(Guest {
+            name: name.clone(),
+            member,
+        })?;
+        if fingerprint.is_some() {
+            self.store_invitation(&mut open, Some(with_guest.clone()))?;
+            invitation = with_guest;
+        } else if open.names.len() < NAMES_MAX {
+            open.names.insert(address, name.clone());
+        }
+        let members = staying.iter().map(|node| Member {
+            address: node.address.clone(),
+            fingerprint: node.fingerprint,
+        });
+        // A longer URL may have a password.
+        let octez_node = self
+            .config
+            .octez_node
+            .as_ref()
+            .filter(|node| node.setting().ends_with(&node.name()));
+        Ok(Welcome {
+            host: status.own_name().to_owned(),
+            name,
+            version: status.version.clone(),
+            now_s: system_clock()().as_secs(),
+            members: members.collect(),
+            missing: invitation.missing(),
+            is_confirmed: invitation.confirmed.is_some(),
+            guests: invitation.guests,
+            octez_node: octez_node.map(|node| node.setting()),
+            baker: self.config.baker,
+            has_hsm: tokens(&self.config).next().is_some(),
+        })
+    }
+
+    /// Takes the next step for confirmed guests. Returns what has failed, once there is no next step.
+    async fn add_guests(&self, invitation: &Invitation) -> Option<Vec<String>> {
+        let keys = invitation.confirmed.as_ref()?;
+        let join: Vec<_> = invitation
+            .guests
+            .iter()
+            .map(|guest| guest.member.clone())
+            .collect();
+        let guests: Vec<_> = join.iter().map(|member| member.fingerprint).collect();
+        let mut added = self.cluster.replica()?.state().nodes.clone();
+        added.retain(|_, node| guests.contains(&node.member.fingerprint) && node.status.stays());
+        if added.len() < guests.len() {
+            let command = OperatorCommand::ChangeNodes {
+                join,
+                leave: invitation.replaces.clone(),
+            };
+            tracing::info!(%command, "adding the invited nodes");
+            let committed = self.cluster.propose(command, self.deadline()).await.ok()?;
+            let ApplyOutcome::Refused(refusal) = committed.outcome else {
+                return None;
+            };
+            return Some(vec![format!("the new nodes were not added: {refusal}")]);
+        }
+        match added.values().all(|node| node.status == NodeStatus::Voter) {
+            true => self.send_keys(&guests, keys).await.ok(),
+            false => None,
+        }
+    }
+}
+
+impl Host for Admin {
+    fn code(&self) -> Option<Code> {
+        self.invitation()
+            .filter(|invitation| !invitation.is_used())
+            .map(|invitation| invitation.code)
+    }
+
+    fn answer(
+        self: Arc<Self>,
+        code: Code,
+        visit: Visit,
+    ) -> BoxFuture<'static, Result<Welcome, String>> {
+        Box::pin(async move {
+            let (address, name, fingerprint) = match visit {
+                Visit::Ask { address, name } => (address, name, None),
+                Visit::Arrive(Guest { name, member }) => {
+                    (member.address, Some(name), Some(member.fingerprint))
+                }
+            };
+            if !is_host_and_port(&address) {
+                return Err("the address of this machine is not HOST:PORT".to_owned());
+            }
+            let reached = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await? };
+            reached.await.map_err(|error| {
+                firewall(
+                    "the other nodes",
+                    &self.address,
+                    &address,
+                    &error.to_string(),
+                )
+            })?;
+            // The operator confirms an address, so the key must really be there.
+            if fingerprint.is_some() && key_at(&address).await != fingerprint {
+                return Err(format!(
+                    "another node answers at {address}; correct peers.address in node.toml"
+                ));
+            }
+            self.welcome(&code, address, name, fingerprint)
+        })
+    }
+}
+
+/// Adds confirmed guests to the cluster, and sends them their keys. Runs until it is aborted.
+pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
+    loop {
+        sleep(admin.times.hello_interval).await;
+        if let Some(seen) = admin
+            .invitation()
+            .filter(|seen| seen.is_used() && seen.finished.is_none())
+            && let Some(failures) = admin.add_guests(&seen).await
+        {
+            failures
+                .iter()
+                .for_each(|failure| tracing::warn!("{failure}"));
+            let finished = Invitation {
+                finished: Some(failures),
+                ..seen.clone()
+            };
+            admin.replace_invitation(Some(&seen), Some(finished)).ok();
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Sends secret keys to other nodes, and receives them.
+//!
+//! **Invariant:** only the admin socket and a confirmed invitation start a delivery. Both name the keys, and the node
+//! keys of the receivers. Where these are, and whether they vote, comes from the cluster.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use raft_store::member::Fingerprint;
+use raft_store::state::NodeStatus;
+use tezos::PublicKeyHash;
+use tokio::task::spawn_blocking;
+
+use super::{Admin, NodeReport, report};
+use crate::cluster::KeyReceiver;
+use crate::keys::delivery::{Delivery, Receipt, Source};
+use crate::peers::transport::CallError;
+
+impl Admin {
+    /// Sends keys to the nodes that lack them. Returns what has failed for good; an error may pass.
+    pub(super) async fn send_keys(
+        &self,
+        nodes: &[Fingerprint],
+        keys: &[PublicKeyHash],
+    ) -> Result<Vec<String>, String> {
+        if !self.is_up_to_date(self.times.deadline).await {
+            return Err(
+                "no majority confirms who is a member, so nothing was sent; see `quorate check`"
+                    .to_owned(),
+            );
+        }
+        let mut voters = report::status(self).nodes;
+        voters.retain(|node| node.status == NodeStatus::Voter && nodes.contains(&node.fingerprint));
+        if voters.len() != nodes.len() || !keys.iter().all(|key| self.is_enrolled(key)) {
+            return Err(
+                "the nodes or keys have changed, so nothing was sent; run `quorate key send` again"
+                    .to_owned(),
+            );
+        }
+        let mut failures = Vec::new();
+        for node in &voters {
+            for key in keys {
+                let sent = self.send_key(node, *key).await;
+                let sent = sent.map_err(|error| {
+                    format!(
+                        "{} does not answer, or runs an earlier version: {error}",
+                        node.name
+                    )
+                })?;
+                failures.extend(
+                    sent.err().map(|why| {
+                        format!("{} votes, but cannot sign with {key}: {why}", node.name)
+                    }),
+                );
+            }
+        }
+        Ok(failures)
+    }
+
+    async fn send_key(
+        &self,
+        to: &NodeReport,
+        key: PublicKeyHash,
+    ) -> Result<Result<(), String>, CallError> {
+        let statuses = self
+            .cluster
+            .key_status(to.id, &[key], self.times.deadline)
+            .await?;
+        if statuses.iter().all(|status| status.error.is_none()) {
+            return Ok(Ok(()));
+        }
+        let step = match Source::find(&self.config, key).await {
+            Ok(source) => match self.cluster.deliver(to.id, key, source.offer()).await? {
+                Ok(ready) => source.encrypt(ready).await,
+                Err(why) => Err(why.into()),
+            },
+            Err(error) => Err(error),
+        };
+        match step {
+            Ok(step) => {
+                tracing::warn!(
+                    "the secret key of {key} is sent to {} ({})",
+                    to.name,
+                    to.fingerprint
+                );
+                Ok(self.cluster.deliver(to.id, key, step).await?.map(drop))
+            }
+            Err(error) => Ok(Err(error.to_string())),
+        }
+    }
+
+    fn is_enrolled(&self, key: &PublicKeyHash) -> bool {
+        self.cluster
+            .replica()
+            .is_some_and(|replica| replica.state().keys.contains_key(key))
+    }
+}
+
+impl KeyReceiver for Admin {
+    fn receive(
+        self: Arc<Self>,
+        from: u64,
+        key: PublicKeyHash,
+        step: Delivery,
+    ) -> BoxFuture<'static, Result<Receipt, String>> {
+        Box::pin(async move {
+            self.is_up_to_date(self.times.deadline).await;
+            if !self.is_enrolled(&key) {
+                return Err(
+                    "it does not know that the key is enrolled; run `quorate key send`".to_owned(),
+                );
+            }
+            let receipt = self
+                .inbox
+                .lock()
+                .await
+                .receive(&self.config, from, key, step)
+                .await;
+            let receipt = receipt.map_err(|error| error.to_string())?;
+            if let Receipt::Stored = receipt {
+                tracing::warn!("the secret key of {key} was received from node {from}");
+                let (keyring, within) = (Arc::clone(&self.keyring), self.times.operator_deadline);
+                let reloaded = spawn_blocking(move || keyring.reload(false, within)).await;
+                reloaded
+                    .map_err(|error| error.to_string())?
+                    .map_err(|error| error.what)?;
+                let mut statuses = self.keyring.status(&[key], None).into_iter();
+                statuses.try_for_each(|status| status.error.map_or(Ok(()), Err))?;
+            }
+            Ok(receipt)
+        })
+    }
+}

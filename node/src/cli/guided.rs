@@ -1,0 +1,14 @@
+//! The commands that ask questions: `setup`, `invite`, `join`, `key add` and `key send`.
+//!
+//! They run the other commands of this program for each step, so all their checks apply. They store no progress: each
+//! run looks at what is there, and continues with what is missing.
+
+mod baker;
+pub(super) mod invite;
+pub(super) mod join;
+pub(super) mod keys;
+mod recover;
+mod secrets;
+mod settings;
+pub(super) mod setup;
+mod talk;

@@ -1,0 +1,101 @@
+//! What the chain says about a baker. An octez-node answers these requests from other machines by default.
+
+use raft_store::state::KeyRole;
+use serde::Deserialize;
+use serde_json::Value;
+use tezos::{Curve, Level, PublicKeyHash};
+
+use super::OctezNode;
+use crate::exit::ExitError;
+
+/// The number of blocks in a minute on Mainnet.
+const RECENT_BLOCKS: u32 = 10;
+
+/// A key that a baker signs with.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BakerKey {
+    pub(crate) hash: PublicKeyHash,
+    pub(crate) role: KeyRole,
+    /// The cycle in which it becomes active, unless it is.
+    pub(crate) pending: Option<u32>,
+}
+
+#[derive(Deserialize)]
+struct Keys {
+    active: Option<Key>,
+    #[serde(default)]
+    pendings: Vec<Key>,
+}
+
+#[derive(Deserialize)]
+struct Key {
+    pkh: PublicKeyHash,
+    cycle: Option<u32>,
+}
+
+impl OctezNode {
+    /// Returns the consensus keys of a baker, the active one first, then its companion keys.
+    pub(crate) async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, ExitError> {
+        let mut keys: Vec<BakerKey> = Vec::new();
+        for (name, role) in [
+            ("consensus_key", KeyRole::Consensus),
+            ("companion_key", KeyRole::Companion),
+        ] {
+            // Only a tz4 key needs a companion.
+            if role == KeyRole::Companion
+                && keys.iter().all(|key| key.hash.curve() != Curve::Bls12_381)
+            {
+                break;
+            }
+            let path = format!("/chains/main/blocks/head/context/delegates/{baker}/{name}");
+            let found: Keys = self.ask(&path).await?;
+            for key in found.active.into_iter().chain(found.pendings) {
+                let role = if key.pkh == baker {
+                    KeyRole::Baker
+                } else {
+                    role
+                };
+                if keys.iter().all(|known| known.hash != key.pkh) {
+                    keys.push(BakerKey {
+                        hash: key.pkh,
+                        role,
+                        pending: key.cycle,
+                    });
+                }
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Returns the last level that one of these keys has attested in the last minute. A small baker may have had no turn.
+    pub(crate) async fn last_attested(
+        &self,
+        keys: &[PublicKeyHash],
+    ) -> Result<Option<Level>, ExitError> {
+        let (_, head) = self.head().await?;
+        let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();
+        for block in (0..RECENT_BLOCKS).filter_map(|back| head.get().checked_sub(back)) {
+            let operations = self
+                .ask(&format!("/chains/main/blocks/{block}/operations/0"))
+                .await?;
+            if names_signer(&operations, &keys) {
+                // A block has the attestations of the one before.
+                return Ok(Level::new(block.saturating_sub(1)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Looks for a key in the metadata of single attestations, and in the committees of aggregated ones.
+fn names_signer(value: &Value, keys: &[Value]) -> bool {
+    let mut signers = ["consensus_key", "consensus_pkh"]
+        .into_iter()
+        .filter_map(|name| value.get(name));
+    let fields = value
+        .as_object()
+        .into_iter()
+        .flat_map(|object| object.values());
+    let mut parts = fields.chain(value.as_array().into_iter().flatten());
+    signers.any(|signer| keys.contains(signer)) || parts.any(|part| names_signer(part, keys))
+}

@@ -1,0 +1,214 @@
+//! The conversations after the first day: a dead node, two dead nodes, a new address, a second key, and the check.
+
+use serde_json::json;
+
+use super::site::{SCRIPT, Site};
+use super::{BAKER, BOTH, ENROLL, INVITE, SECRET};
+
+#[test]
+fn the_same_line_replaces_a_node() {
+    let site = Site::of_three();
+    site.run(1, "invite").ends(
+        1,
+        "quorate: all nodes answer. To replace one anyway, run: quorate invite NAME",
+    );
+    site.kill(3);
+    site.until(1, "cluster status", "does not respond");
+    let invite = site.run(1, "invite").play(
+        "n3 (10.0.0.3) does not answer. A new machine can replace it, or
+        the same one with a new disk. Install Quorate there, and run:
+            quorate join 10.0.0.1 *
+        Waiting for it.",
+    );
+    site.run(2, &invite.line())
+        .ends(0, "This machine is n2 already. Nothing was changed.");
+    site.run(4, &invite.line()).ends(
+        0,
+        "This machine is n4 at 10.0.0.4, and n1 knows it. Now answer the question on n1.",
+    );
+    let replaced = "
+          n4 at 10.0.0.4 is here
+        It gets your secret key, and replaces n3 for good. Is it yours? (yes/no): «yes»
+        1 of 3 nodes may fail now
+        The load balancer of your baker does not know 10.0.0.4.
+        On its machine, run:
+            curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
+            systemctl restart haproxy";
+    invite.ends(0, replaced);
+
+    // The removed machine still has the key. An old script must not make it a second signer.
+    site.script(3, SCRIPT).unwrap_err();
+    assert!(!site.path(3, "data/old-node-1").exists());
+
+    // The same machine again, invited by another node.
+    site.kill(1);
+    assert!(site.signs(4, 8_012_371));
+    let invite = site.run(4, "invite 10.0.0.1").play("... Waiting for it.");
+    let again = "The old node of this machine can never return. Its data is now in $DIR/1/data/old-node-1. This machine is n1 ...";
+    site.run(1, &invite.line()).ends(0, again);
+    invite.ends(0, "... (yes/no): «yes» 1 of 3 nodes may fail now");
+    assert!(site.path(1, "data/old-node-1/identity").exists() && site.signs(1, 8_012_372));
+}
+
+#[test]
+fn a_member_leaves_its_cluster_only_through_that_cluster() {
+    let site = Site::of_three();
+    let line = site
+        .script(4, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap()
+        .replace("quorate ", "");
+    let needed = "
+        quorate: this machine is n2 of a cluster that needs it. Nothing was changed.
+        To move it to another one, run on n1 first: quorate cluster remove n2 n3";
+    site.run(2, &line).ends(1, needed);
+    site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
+    site.until(2, "check", "This node is off");
+    site.run(2, &line)
+        .ends(0, "The old node of this machine can never return. ...");
+    site.kill(1);
+    site.run(1, &line).ends(1, "This machine has a node of another cluster. ... (yes/no): «no» quorate: the old node stays as it is.");
+}
+
+#[test]
+fn the_last_machine_or_its_backup_continues() {
+    let site = Site::of_three();
+    assert!(site.signs(1, 8_012_371));
+    site.kill(2);
+    site.kill(3);
+    site.until(1, "cluster status", "reaches no majority");
+    let silent = "
+        n2 (10.0.0.2) and n3 (10.0.0.3) do not answer, so nothing is signed.
+        If they can come back, start them. Nothing is lost, and this machine continues.";
+    assert!(
+        site.script(1, SCRIPT)
+            .unwrap_err()
+            .contains("only a person")
+    );
+    site.attested(true);
+    site.run(1, "setup")
+        .play(silent)
+        .ends(1, "quorate: nothing was changed. Another signer ...");
+    site.attested(false);
+    let lost = "
+        Are the others lost for good? This machine can then sign alone. (yes/no): «yes»
+        If one of them ever starts again with its old disk, you get slashed.
+        Are they off, and will you delete their disks? (yes/no): «yes»
+        This machine signs from level 8012472, in about 13 minutes.";
+    let setup = site.run(1, "setup").play(silent).play(lost).play(INVITE);
+    assert!(!site.signs(1, 8_012_372));
+    for machine in [2, 3] {
+        site.run(machine, &setup.line())
+            .ends(0, "... aside? (yes/no): «yes» The old node ...");
+    }
+    setup.play(BOTH).ends(
+        0,
+        "«yes» All three machines are ready, and sign from level 8012472. 1 of 3 ...",
+    );
+
+    (1..=3).for_each(|machine| site.kill(machine));
+    let setup = site
+        .run(4, "setup --backup $(ls -t ../1/backups/* | head -n 1)")
+        .play("... 10.0.0.4.")
+        .play(BAKER)
+        .play(SECRET);
+    setup.play("If one of the old nodes ... (yes/no): «yes» This machine signs from level * in about * minutes.").play(INVITE);
+    assert!(!site.signs(4, 8_012_372));
+    site.until(4, "check", "quorate cluster forget 10.0.0.1:7101");
+}
+
+#[test]
+fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
+    let site = Site::of_three();
+    let moved = "
+        This machine was at 10.0.0.2, and is at 10.0.0.7 now. Tell the others? (yes/no): «yes»
+        1 of 3 nodes may fail now
+        The load balancer of your baker does not know 10.0.0.7. ...";
+    site.run(2, "setup --address 10.0.0.7").ends(0, moved);
+    assert!(site.signs(7, 8_012_371));
+    site.until(3, "cluster status", "10.0.0.7:7101");
+
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
+    let add = site
+        .run(3, "key add")
+        .play("Address of your baker (tz...) [$BAKER]: «$OTHER» It signs with this key itself.");
+    let add = add
+        .play(&SECRET.replace("$SECRET", "$OTHER_SECRET"))
+        .play(ENROLL);
+    let question = "Send the secret key of $OTHER to n1 at 10.0.0.1 and n2 at 10.0.0.7? (yes/no):";
+    add.play(question).ends(
+        1,
+        "«no» quorate: nothing was sent. `quorate key send` asks again.",
+    );
+    assert!(
+        site.script(1, "key send --yes")
+            .unwrap_err()
+            .contains("this node lacks a key")
+    );
+    assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
+    site.run(3, "key send")
+        .play(question)
+        .ends(0, "«yes» 1 of 3 nodes may fail now");
+    assert_eq!([1, 2].map(|machine| site.key_files(machine)), [2, 2]);
+}
+
+#[test]
+fn check_names_the_most_expensive_problem_first_r24() {
+    let site = Site::of_three();
+    let ask_if_ready = |nodes: &str| {
+        site.sh(1, &format!("curl --noproxy '*' --interface 10.0.0.10 'http://10.0.0.{nodes}:7201/readyz?[1-10]'")).unwrap()
+    };
+    site.attested(true);
+    site.run(2, "doctor").ends(1, "... 1. You can get slashed: another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...");
+    assert!(site.signs(1, 8_012_371));
+    ask_if_ready("1");
+    let problems = "
+        Your baker gets signatures. The last one was * * ago, for level 8012371.
+        1. The load balancer 10.0.0.10 does not know n2 and n3, so your baker stops if the other nodes fail. There, run:
+             curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
+             systemctl restart haproxy
+        2. Your baker cannot vote. To allow that and staking, run here:
+             quorate key edit $BAKER --operation * --ballot yay,nay,pass
+        * other things are fine. `quorate check --all` lists them.";
+    site.until(1, "check", "2. Your baker cannot vote");
+    site.run(1, "check").ends(1, problems);
+    ask_if_ready("[1-3]");
+    site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes")
+        .unwrap();
+    site.until(1, "check --all", "fine: no warning");
+    site.script(1, "check").unwrap();
+
+    site.chain(
+        "$BAKER/consensus_key",
+        &json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] }),
+    );
+    site.until(
+        1,
+        "check",
+        "From cycle 9 on, your baker needs $OTHER, which is not enrolled",
+    );
+    site.kill(3);
+    site.write(3, "password", "another one");
+    site.run(3, "check").ends(
+        1,
+        "1. This node is off: ... 2. After a restart, this node cannot sign: ...",
+    );
+    site.until(1, "check", "n3 (10.0.0.3) does not answer");
+
+    site.script(5, "check http://10.0.0.1:6732/$BAKER").unwrap();
+    site.until(5, "check http://10.0.0.1:6732/$OTHER", "not enrolled");
+    site.until(5, "check 10.0.0.3:6732", "nothing answers");
+    site.write(
+        5,
+        ".tezos-client/public_key_hashs",
+        r#"[{ "name": "b", "value": "$BAKER" }]"#,
+    );
+    site.write(
+        5,
+        ".tezos-client/secret_keys",
+        r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#,
+    );
+    site.until(5, "check 10.0.0.1:6732", "signs with $BAKER in another way");
+}
