@@ -187,7 +187,8 @@ echo "the baker gets signatures"
 if [ "$way" = setup ]; then
 	on baker 'quorate check'
 	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1; quorate check --all"
-	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check'
+	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check' |
+		grep -x ' *quorate invite'
 	on n3 "$(on n1 'quorate invite n3 --yes')"
 	echo "the same line has replaced a damaged node"
 fi
@@ -234,11 +235,13 @@ if [ -n "$newer" ]; then
 	echo "every request was signed during the upgrade, and every node signs after it"
 fi
 
+level=1033
+[ -z "$newer" ] || level=1933 # above those of the upgrade
 kill -KILL "${pid[n1]}"
-sign 1933
+sign $level
 echo "the baker gets signatures after a machine has failed"
 
 on n2 'systemctl restart quorate'
-sign 1934
+sign $((level + 1))
 on n3 'apt-get purge -y quorate >/dev/null 2>&1 && test -e /var/lib/quorate/identity'
 echo "a purge of the package keeps the high watermarks"

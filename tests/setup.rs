@@ -205,6 +205,12 @@ fn setup_on_the_second_machine_enrolls_nothing() {
             .unwrap_err()
             .contains("Another signer uses this key now")
     );
+    site.chain("operations/0", &json!("x".repeat(2 << 20)));
+    assert!(
+        site.script(3, SCRIPT)
+            .unwrap_err()
+            .contains("The chain cannot show another signer")
+    );
     assert!(!site.signs(2, 8_012_371) && !site.signs(3, 8_012_371));
     let joins = "
         This machine gets the name n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
@@ -283,7 +289,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
         .play("... shown): «»")
         .play(&hsm(9));
     setup
-        .play("... rejects the PIN ... keys.md.")
+        .play("... rejects the PIN. ... keys.md.")
         .play(&hsm(1))
         .play("The HSM does not have this key. ... shown):")
         .press_ctrl_c();

@@ -142,6 +142,11 @@ impl OctezNode {
         }
     }
 
+    /// Returns whether the URL has more than a host and a port, such as a password.
+    pub(crate) fn may_be_secret(&self) -> bool {
+        !self.setting().ends_with(&self.name())
+    }
+
     /// Returns the address for messages. The rest of the URL may have a password or the key of an account.
     pub(crate) fn name(&self) -> String {
         let url = reqwest::Url::parse(&self.node.to_string());

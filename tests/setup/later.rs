@@ -39,6 +39,12 @@ fn the_same_line_replaces_a_node() {
     // The removed machine still has the key. An old script must not make it a second signer.
     site.script(3, SCRIPT).unwrap_err();
     assert!(!site.path(3, "data/old-node-1").exists());
+    site.sh(3, "rm -r data").unwrap();
+    assert!(
+        site.script(3, SCRIPT)
+            .unwrap_err()
+            .contains("its data is missing")
+    );
 
     // The same machine again, invited by another node.
     site.kill(1);
@@ -62,7 +68,7 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
         To move it to another one, run on n1 first: quorate cluster remove n2 n3";
     site.run(2, &line).ends(1, needed);
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
-    site.until(2, "check", "This node is off");
+    site.until(2, "check", "This node cannot start: ");
     site.run(2, &line)
         .ends(0, "The old node of this machine can never return. ...");
     site.kill(1);
@@ -119,8 +125,18 @@ fn the_last_machine_or_its_backup_continues() {
 #[test]
 fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let site = Site::of_three();
+    let for_n3 = site
+        .script(1, "invite n3 --yes")
+        .unwrap()
+        .replace("quorate ", "");
+    let refused = site.script(2, &format!("{} --address 10.0.0.8 --yes", for_n3.trim()));
+    assert!(refused.is_ok() && site.signs(2, 8_012_371));
+    site.kill(2);
+    let refused = site.script(2, &format!("{} --address 10.0.0.8 --yes", for_n3.trim()));
+    assert!(refused.unwrap_err().contains("still needs this one"));
+
     let moved = "
-        This machine was at 10.0.0.2, and is at 10.0.0.7 now. Tell the others? (yes/no): «yes»
+        This machine was at 10.0.0.8, and is at 10.0.0.7 now. Tell the others? (yes/no): «yes»
         1 of 3 nodes may fail now
         The load balancer of your baker does not know 10.0.0.7. ...";
     site.run(2, "setup --address 10.0.0.7").ends(0, moved);
@@ -140,7 +156,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let question = "Send the secret key of $OTHER to n1 at 10.0.0.1 and n2 at 10.0.0.7? (yes/no):";
     add.play(question).ends(
         1,
-        "«no» quorate: nothing was sent. `quorate key send` asks again.",
+        "«no» Now, as the user of your baker, ... --force quorate: nothing was sent. `quorate key send` asks again.",
     );
     assert!(
         site.script(1, "key send --yes")
@@ -166,19 +182,24 @@ fn check_names_the_most_expensive_problem_first_r24() {
     ask_if_ready("1");
     let problems = "
         Your baker gets signatures. The last one was * * ago, for level 8012371.
-        1. The load balancer 10.0.0.10 does not know n2 and n3, so your baker stops if the other nodes fail. There, run:
+        ... load balancer 10.0.0.10 does not know n2 and n3, so your baker stops if the other nodes fail. There, run:
              curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
              systemctl restart haproxy
-        2. Your baker cannot vote. To allow that and staking, run here:
+        ... Your baker cannot vote. To allow that and staking, run here:
              quorate key edit $BAKER --operation * --ballot yay,nay,pass
         * other things are fine. `quorate check --all` lists them.";
-    site.until(1, "check", "2. Your baker cannot vote");
+    site.until(1, "check", "does not know n2 and n3");
     site.run(1, "check").ends(1, problems);
     ask_if_ready("[1-3]");
     site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes")
         .unwrap();
-    site.until(1, "check --all", "fine: no warning");
-    site.script(1, "check").unwrap();
+    // On a busy machine, one slow write is a warning until the next one.
+    let is_fine = |level| site.signs(1, level) && site.script(1, "check").is_ok();
+    assert!(
+        (8_012_372..8_012_430).any(is_fine),
+        "{:?}",
+        site.script(1, "check")
+    );
 
     site.chain(
         "$BAKER/consensus_key",

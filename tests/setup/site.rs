@@ -192,7 +192,7 @@ impl Site {
         }
     }
 
-    /// Returns whether a node signs an attestation of the baker.
+    /// Returns whether a node signs an attestation of the baker, or refuses it.
     pub(super) fn signs(&self, address: u8, level: u32) -> bool {
         self.signs_with(
             SecretKey::parse(NAMES[0].1).unwrap().public_key(),
@@ -213,11 +213,10 @@ impl Site {
             "-H content-type:application/json -d '{message}' http://10.0.0.{address}:6732/keys/{}?version=3",
             key.hash()
         );
-        self.sh(
-            1,
-            &format!("curl --noproxy '*' -fs --retry 20 --retry-delay 1 {request}"),
-        )
-        .is_ok_and(|answer| answer.contains("signature"))
+        let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
+        let status = self.sh(1, &format!("{curl} {request}")).unwrap();
+        assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
+        status == "200"
     }
 
     pub(super) fn kill(&self, machine: u8) {

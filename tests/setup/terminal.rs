@@ -114,11 +114,8 @@ impl Terminal {
 
     /// Returns the last line for other machines.
     pub(super) fn line(&self) -> String {
-        self.seen
-            .windows(4)
-            .rfind(|words| words[..2] == ["quorate", "join"])
-            .unwrap()[1..]
-            .join(" ")
+        let mut lines = self.seen.windows(3).map(|words| words.join(" "));
+        lines.rfind(|line| line.starts_with("join ")).unwrap()
     }
 }
 

@@ -90,8 +90,10 @@ fn a_line_works_once_in_its_time_and_for_its_keys_r32() {
     line("key add --baker $OTHER --secret-key-file other --yes");
     site.script(2, &used).unwrap();
     let _waits_for_all_keys = site.run(3, &used).play("... knows it.");
-    site.run(1, "setup")
-        .ends(1, "Send the secret key of $OTHER ... (yes/no): «no» ...");
+    site.run(1, "setup").ends(
+        1,
+        "... Send the secret key of $OTHER ... (yes/no): «no» ...",
+    );
     assert_eq!([2, 3].map(|machine| site.key_files(machine)), [1, 1]);
     site.run(4, &used).ends(1, INVALID);
 }

@@ -45,11 +45,20 @@ impl Open {
         }
     }
 
+    /// Returns whether no guest at another address has this name.
+    fn is_free(&self, name: &str, address: &str) -> bool {
+        let guests = self.invitation.iter().flat_map(|open| &open.guests);
+        let guests = guests.map(|guest| (&guest.member.address, &guest.name));
+        let mut all = guests.chain(&self.names);
+        all.all(|(at, taken)| at == address || taken != name)
+    }
+
+    /// Returns the invitation until it ends. The guests of a used one get their keys also after that.
     fn valid(&self) -> Option<Invitation> {
         let now_s = system_clock()().as_secs();
         self.invitation
             .clone()
-            .filter(|invitation| now_s < invitation.ends_at_s)
+            .filter(|open| now_s < open.ends_at_s || open.is_used())
     }
 }
 
@@ -93,15 +102,7 @@ impl Admin {
         fingerprint: Option<Fingerprint>,
     ) -> Result<Welcome, String> {
         let status = report::status(self);
-        let last_id = self
-            .cluster
-            .view()
-            .borrow()
-            .nodes
-            .keys()
-            .max()
-            .copied()
-            .unwrap_or(1);
+        let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut open = self.invitation.lock();
         let valid = open
             .valid()
@@ -121,25 +122,11 @@ impl Admin {
                 node.name
             ));
         }
-        let guests = invitation
-            .guests
-            .iter()
-            .map(|guest| (&guest.member.address, &guest.name));
-        let others = guests
-            .chain(&open.names)
-            .filter(|(at, _)| **at != address)
-            .map(|(_, name)| name);
-        let taken: Vec<_> = others
-            .chain(staying.iter().map(|node| &node.name))
-            .collect();
-        let numbered = (last_id..).skip(1).map(|id| format!("n{id}"));
-        let mut names = wish
-            .and_then(|wish| node_name(&wish).ok())
-            .into_iter()
-            .chain(numbered);
-        let name = names
-            .find(|name| !taken.contains(&name))
-            .unwrap_or_default();
+        let numbered = (last_id.unwrap_or(1)..).skip(1).map(|id| format!("n{id}"));
+        let names = wish.iter().flat_map(|wish| node_name(wish)).chain(numbered);
+        let mut names = names.filter(|name| staying.iter().all(|node| node.name != *name));
+        let name = names.find(|name| open.is_free(name, &address));
+        let name = name.unwrap_or_default();
 
         let mut with_guest = invitation.clone();
         let member = Member {
@@ -160,12 +147,8 @@ impl Admin {
             address: node.address.clone(),
             fingerprint: node.fingerprint,
         });
-        // A longer URL may have a password.
-        let octez_node = self
-            .config
-            .octez_node
-            .as_ref()
-            .filter(|node| node.setting().ends_with(&node.name()));
+        let octez_node = self.config.octez_node.as_ref();
+        let octez_node = octez_node.filter(|node| !node.may_be_secret());
         Ok(Welcome {
             host: status.own_name().to_owned(),
             name,

@@ -37,24 +37,24 @@ impl Admin {
                     .to_owned(),
             );
         }
-        let mut failures = Vec::new();
+        let (mut failures, mut silent) = (Vec::new(), None);
         for node in &voters {
+            let name = &node.name;
             for key in keys {
-                let sent = self.send_key(node, *key).await;
-                let sent = sent.map_err(|error| {
-                    format!(
-                        "{} does not answer, or runs an earlier version: {error}",
-                        node.name
-                    )
-                })?;
-                failures.extend(
-                    sent.err().map(|why| {
-                        format!("{} votes, but cannot sign with {key}: {why}", node.name)
-                    }),
-                );
+                match self.send_key(node, *key).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(why)) => {
+                        failures.push(format!("{name} votes, but cannot sign with {key}: {why}"))
+                    }
+                    Err(error) => {
+                        silent = Some(format!(
+                            "{name} does not answer, or runs an earlier version: {error}"
+                        ))
+                    }
+                }
             }
         }
-        Ok(failures)
+        silent.map_or(Ok(failures), Err)
     }
 
     async fn send_key(

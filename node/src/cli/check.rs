@@ -30,7 +30,7 @@ impl Check {
         match self
             .url
             .as_deref()
-            .or(has_no_node.then_some("http://127.0.0.1:6732"))
+            .or_else(|| has_no_node.then_some("http://127.0.0.1:6732"))
         {
             Some(url) => runtime()?.block_on(baker::look(&mut findings, url))?,
             None => Machine::with(file, async |machine| {

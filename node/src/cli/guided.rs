@@ -7,6 +7,7 @@ mod baker;
 pub(super) mod invite;
 pub(super) mod join;
 pub(super) mod keys;
+mod place;
 mod recover;
 mod secrets;
 mod settings;

@@ -82,7 +82,11 @@ impl Machine {
 
     /// Returns the status, once the node has had time to reach the others.
     pub(super) async fn status(&self) -> Result<Status, ExitError> {
-        self.status_when(SETTLING, |status| !status.settling).await
+        self.status_when(SETTLING, |status| !status.settling)
+            .await?;
+        // One late hello is no dead node.
+        let all_answer = |status: &Status| status.nodes.iter().all(|node| node.role != "unknown");
+        self.status_when(Duration::from_secs(1), all_answer).await
     }
 
     /// Returns the first status that is good, or the last one within a time.

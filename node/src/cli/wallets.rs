@@ -86,6 +86,6 @@ impl Wallet {
         let named = aliases
             .iter()
             .find(|alias| alias.name == name || aliases.len() == 1);
-        name.parse().ok().or(named.map(|alias| alias.value))
+        name.parse().ok().or_else(|| named.map(|alias| alias.value))
     }
 }

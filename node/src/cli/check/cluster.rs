@@ -55,6 +55,9 @@ pub(super) async fn look(
             Cost::RewardsLater,
             failed,
         );
+    } else {
+        let unknown = "This node cannot compare your keys with the chain. Run:\n  quorate setup --octez-node ADDRESS";
+        findings.add("", Cost::Little, [unknown.to_owned()]);
     }
     if let Ok(reports) = node.keys().await {
         let old = old_signer::check_off(&[], &hashes, &reports).await.err();
@@ -84,6 +87,11 @@ pub(super) async fn look(
             format!("Your baker cannot vote. To allow that and staking, run here:\n  {command}")
         }),
     );
+    backups(findings, machine, status);
+    Ok(())
+}
+
+fn backups(findings: &mut Findings, machine: &Machine, status: &Status) {
     let back_up = if machine.is_service() {
         "systemctl start quorate-backup"
     } else {
@@ -99,7 +107,6 @@ pub(super) async fn look(
             )
         }),
     );
-    Ok(())
 }
 
 fn signing(findings: &mut Findings, status: &Status, keys: &[&ExportedKey]) {

@@ -69,6 +69,11 @@ fn off(machine: &Machine, config: &Config, error: &ExitError) -> String {
         .map(|time| format!(" since {time}"))
         .unwrap_or_default();
     let why = machine.why_off();
+    if why.contains("quorate init --again") {
+        return format!(
+            "This node cannot start: {why}\nTo replace it with this or another machine, run on a node that works:\n  quorate invite"
+        );
+    }
     let is_full = rustix::fs::statvfs(&config.data_dir)
         .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < 1 << 28);
     let next = match is_full {

@@ -117,16 +117,22 @@ fn describe(key: &BakerKey) -> String {
 }
 
 /// Says so if the chain has a signature of these keys from the last minute. No signature proves nothing, so the
-/// operator is asked in any case.
+/// operator is asked in any case. With `yes`, nobody reads a remark, so blocks that cannot be read are an error.
 pub(super) async fn other_signer(
     chain: &OctezNode,
     keys: &[PublicKeyHash],
+    yes: bool,
 ) -> Result<Option<String>, ExitError> {
     let (_, head) = chain.head().await?;
-    let attested = chain.last_attested(keys).await;
-    let attested = attested
-        .inspect_err(|error| remark(&format!("The chain cannot show another signer: {error}")));
-    Ok(attested.ok().flatten().map(|level| {
+    let attested = chain.last_attested(keys).await.or_else(|error| {
+        remark(&format!("The chain cannot show another signer: {error}"));
+        let next =
+            "the key is not enrolled. Use another --octez-node, or a terminal without --yes.";
+        (!yes)
+            .then_some(None)
+            .ok_or_else(|| ExitError::failed(next))
+    });
+    Ok(attested?.map(|level| {
         let levels = head.get().saturating_sub(level.get()).saturating_sub(1);
         let age = duration(u64::from(levels).saturating_mul(LEVEL_S));
         format!("Another signer uses this key now: its last signature is {age} old.")

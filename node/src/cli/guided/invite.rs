@@ -36,8 +36,15 @@ pub(in crate::cli) struct Invite {
 impl Invite {
     pub(in crate::cli) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         if self.cancel {
+            let last = machine.node()?.invitation().await?;
             machine.node()?.replace_invitation(None, None).await?;
             note("No line of this machine is valid now.");
+            if let Some(used) = last.filter(Invitation::is_used) {
+                let guests = and(used.guests.iter().map(|guest| guest.describe()));
+                note(&format!(
+                    "The last one was used already, by {guests}.\nIf that was not you, your baker needs new keys."
+                ));
+            }
             return Ok(());
         }
         let before = machine.status().await?.nodes;
@@ -92,19 +99,7 @@ impl Invite {
             let all_here = wait_for_guests(&node, &invitation.code).await?;
             confirm(machine, &status, all_here, command).await?;
         }
-        let start = Instant::now();
-        while start.elapsed() < ADDING {
-            let now = current(&node, &invitation.code).await?;
-            if now.finished.is_some() {
-                machine.back_up(); // a recovery needs the new members
-                return Ok(Some(now));
-            }
-            sleep(PAUSE).await;
-        }
-        Err(ExitError::failed(
-            "a new node is not ready yet, and this one keeps trying. `quorate check` says why.\n\
-             If that machine is lost, run `quorate invite` with its name.",
-        ))
+        wait_until_added(machine, &invitation.code).await.map(Some)
     }
 
     /// Returns the open invitation if it fits, or a new one.
@@ -201,6 +196,27 @@ fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
         ),
         _ => format!("To replace {names}, install Quorate on each new machine, and run:\n"),
     }
+}
+
+/// Waits until the node has added its confirmed guests, and sent their keys.
+pub(super) async fn wait_until_added(
+    machine: &Machine,
+    code: &Code,
+) -> Result<Invitation, ExitError> {
+    let node = machine.node()?;
+    let start = Instant::now();
+    while start.elapsed() < ADDING {
+        let now = current(&node, code).await?;
+        if now.finished.is_some() {
+            machine.back_up(); // a recovery needs the new members
+            return Ok(now);
+        }
+        sleep(PAUSE).await;
+    }
+    Err(ExitError::failed(
+        "a new node is not ready yet, and this one keeps trying. `quorate check` says why.\n\
+             If that machine is lost, run `quorate invite` with its name.",
+    ))
 }
 
 async fn current(node: &AdminClient, code: &Code) -> Result<Invitation, ExitError> {

@@ -4,11 +4,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
+use raft_store::member::Member;
 use raft_store::replica::system_clock;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::settings::{self, PEERS_PORT, Place};
+use super::place::{self, PEERS_PORT, Place};
+use super::settings;
 use super::talk::{self, ADDING};
 use super::{keys, secrets};
 use crate::admin::{Status, WatermarkExport, duration};
@@ -56,8 +58,15 @@ impl Join {
             .parse()
             .map_err(|error| ExitError::new(Exit::Config, error))?;
         let (host, address) = self.addresses().await?;
+        let mut status = machine.status().await.ok();
+        let is_member = match &status {
+            Some(status) => is_member_with(machine, status, &host).await?,
+            None => false,
+        };
         let (own, listen, wish) = if machine.file.exists() {
-            settings::follow_address(machine, &self.place, self.yes).await?;
+            if !is_member && settings::follow_address(machine, &self.place, self.yes).await? {
+                status = None;
+            }
             let config = machine.config()?;
             (
                 config.peers_address,
@@ -65,12 +74,11 @@ impl Join {
                 self.place.name.clone().or(config.name),
             )
         } else {
-            settings::check_address(address)?;
+            place::check_address(address)?;
             let listen = SocketAddr::new(address, PEERS_PORT);
             (listen.to_string(), listen, self.place.wish())
         };
         let way = Way { host, own, code };
-        let status = machine.status().await.ok();
         // The other node connects back. If this port is in use, the node of this machine answers.
         let listener = TcpListener::bind(listen);
         let welcome = way
@@ -81,7 +89,7 @@ impl Join {
             .await;
         drop(listener);
         if let Some(status) = &status
-            && is_member_with(machine, status, &way.host).await?
+            && is_member
             && welcome.is_err()
         {
             note(&format!(
@@ -107,24 +115,7 @@ impl Join {
             return show_next(machine, &welcome).await;
         }
         self.create(machine, &way, &welcome, address).await?;
-        let own: MemberSpec = machine
-            .node()?
-            .status()
-            .await?
-            .member
-            .parse()
-            .map_err(ExitError::failed)?;
-        let guest = Guest {
-            name: welcome.name,
-            member: own.member(),
-        };
-        let welcome = way.visit(Visit::Arrive(guest.clone())).await?;
-        note(&format!(
-            "This machine is {}, and {} knows it.",
-            guest.describe(),
-            welcome.host
-        ));
-        show_next(machine, &welcome).await
+        way.arrive(machine, welcome.name).await
     }
 
     /// Returns the peer address of the inviting node, and the address of this machine on the way to it.
@@ -137,7 +128,7 @@ impl Join {
         let own = lookup_host(host.clone())
             .await
             .ok()
-            .and_then(|mut all| all.find_map(settings::address_towards));
+            .and_then(|mut all| all.find_map(place::address_towards));
         let own = own.ok_or_else(|| {
             ExitError::failed(format!(
                 "this machine finds no way to {}. Copy the line again, and check the network.",
@@ -169,7 +160,7 @@ impl Join {
             talk::require(question, self.yes, "the old node stays as it is.").await?;
         }
         let name = machine.config()?.name;
-        if name.map_or(self.place.name.is_some(), |name| name != welcome.name) {
+        if name.map_or_else(|| self.place.name.is_some(), |name| name != welcome.name) {
             note(&format!("This machine gets the name {}.", welcome.name));
             settings::set(machine, "name", &welcome.name, self.yes).await?;
         }
@@ -190,6 +181,28 @@ impl Join {
 }
 
 impl Way {
+    /// Takes a place for the node that runs now.
+    async fn arrive(&self, machine: &Machine, name: String) -> Result<(), ExitError> {
+        let own: MemberSpec = machine
+            .node()?
+            .status()
+            .await?
+            .member
+            .parse()
+            .map_err(ExitError::failed)?;
+        let guest = Guest {
+            name,
+            member: own.member(),
+        };
+        let welcome = self.visit(Visit::Arrive(guest.clone())).await?;
+        note(&format!(
+            "This machine is {}, and {} knows it.",
+            guest.describe(),
+            welcome.host
+        ));
+        show_next(machine, &welcome).await
+    }
+
     async fn visit(&self, visit: Visit) -> Result<Welcome, ExitError> {
         let silent = |error: io::Error| {
             ExitError::failed(firewall(
@@ -265,13 +278,17 @@ async fn is_useless(machine: &Machine, welcome: &Welcome) -> Result<bool, ExitEr
             }
         },
     };
-    let is_same = old.voters.values().any(|voter| {
+    let stays = |voter: &Member| {
         welcome
             .members
             .iter()
             .any(|member| member.fingerprint == voter.fingerprint)
-    });
-    Ok(is_same || old.voters.len() == 1 && old.keys.is_empty())
+    };
+    if old.voters.get(&old.node).is_some_and(stays) {
+        let what = "this line is for another machine: the cluster still needs this one.\nTo start it, run: quorate setup";
+        return Err(ExitError::failed(what));
+    }
+    Ok(old.voters.values().any(stays) || old.voters.len() == 1 && old.keys.is_empty())
 }
 
 fn check_fits(welcome: &Welcome, now_s: u64) -> Result<(), ExitError> {

@@ -34,7 +34,7 @@ pub(in crate::cli) struct Add {
     pub(super) secrets: Secrets,
     /// A key that must sign your baker's requests. May be repeated. Default: those of octez-signer on this machine
     #[arg(long, value_name = "PUBLIC_KEY")]
-    authorized_key: Vec<PublicKey>,
+    pub(super) authorized_key: Vec<PublicKey>,
     /// Say yes: no other signer uses the key, and the other machines are yours
     #[arg(long)]
     pub(super) yes: bool,
@@ -57,11 +57,11 @@ impl Add {
             self.wait_until_free("", &chain, &baker).await?;
         }
         self.enroll(machine, &chain, &baker).await?;
-        send(machine, &[], self.yes).await?;
+        let sent = send(machine, &[], self.yes).await;
         note("\nNow, as the user of your baker, before you restart it:\n");
         let keys = baker.keys.iter().map(|key| (key.hash, None));
         show_imports(keys);
-        Ok(())
+        sent
     }
 
     /// Returns the octez-node of the option or of `node.toml`, or finds one, or asks.
@@ -78,7 +78,7 @@ impl Add {
         chain: &OctezNode,
         baker: &Baker,
     ) -> Result<bool, ExitError> {
-        match other_signer(chain, &baker.hashes()).await? {
+        match other_signer(chain, &baker.hashes(), self.yes).await? {
             None => talk::agrees(IS_OFF, self.yes).await,
             Some(other) if self.yes || talk::is_script() => Err(not_enrolled(&other)),
             Some(other) => {
@@ -101,7 +101,10 @@ impl Add {
             "\n{ready}Now stop your baker, then the old signer for good:\n    systemctl disable --now octez-signer\n\
              Waiting until the chain shows no signature for a minute..."
         ));
-        while other_signer(chain, &baker.hashes()).await?.is_some() {
+        while other_signer(chain, &baker.hashes(), self.yes)
+            .await?
+            .is_some()
+        {
             sleep(Duration::from_secs(2)).await;
         }
         talk::require(
@@ -112,7 +115,7 @@ impl Add {
         .await
     }
 
-    /// Enrolls the keys with one first level. The active consensus key is the last, so it shows that all are there.
+    /// Enrolls the keys with one first level. The active consensus key follows the companions, so it shows that they are there.
     pub(super) async fn enroll(
         &self,
         machine: &Machine,
@@ -121,12 +124,14 @@ impl Add {
     ) -> Result<(), ExitError> {
         let authorized = self.authorized(machine, baker).await?;
         // A question may have been open for long.
-        if let Some(other) = other_signer(chain, &baker.hashes()).await? {
+        if let Some(other) = other_signer(chain, &baker.hashes(), self.yes).await? {
             return Err(not_enrolled(&other));
         }
         let (id, head) = chain.head().await?;
         let first = head.get().saturating_add(MARGIN);
-        for key in baker.keys.iter().rev() {
+        let mut keys = baker.keys.clone();
+        keys.sort_by_key(|key| key.role != KeyRole::Companion);
+        for key in keys {
             let policy = match key.role {
                 KeyRole::Baker => "--role baker --operation failing_noop",
                 KeyRole::Consensus => "--role consensus --operation failing_noop",
@@ -254,7 +259,7 @@ pub(super) fn show_imports(keys: impl IntoIterator<Item = (PublicKeyHash, Option
             .find_map(|wallet| wallet.name_of(key))
             .filter(is_plain);
         let name = known
-            .or(usual.map(str::to_owned))
+            .or_else(|| usual.map(str::to_owned))
             .unwrap_or_else(|| format!("key-{:.8}", key.to_string()));
         note(&format!(
             "    octez-client import secret key {name} \\\n      http://127.0.0.1:6732/{key} --force"

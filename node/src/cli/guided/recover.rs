@@ -52,7 +52,7 @@ pub(super) async fn leave(
                 )));
             }
         }
-        check_silent(&chain, &keys).await
+        check_silent(&chain, &keys, false).await
     };
     check_lost().await?;
     talk::require(
@@ -87,8 +87,9 @@ pub(super) async fn ask_off(nodes: &str, yes: bool) -> Result<(), ExitError> {
 pub(super) async fn check_silent(
     chain: &OctezNode,
     keys: &[tezos::PublicKeyHash],
+    yes: bool,
 ) -> Result<(), ExitError> {
-    other_signer(chain, keys).await?.map_or(Ok(()), |other| {
+    other_signer(chain, keys, yes).await?.map_or(Ok(()), |other| {
         Err(ExitError::failed(format!("{UNCHANGED}\n{other}\nThe old nodes may still sign. Check the network, or try again in a minute.")))
     })
 }

@@ -7,14 +7,14 @@ use raft_store::state::KeyRole;
 use super::baker::{self, Baker};
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
+use super::place::{self, Place};
 use super::recover;
-use super::settings::{self, Place};
+use super::settings;
 use super::talk::{self, and};
-use crate::admin::Status;
 use crate::cli::cluster::recover::read as read_backups;
-use crate::cli::machine::{Machine, NEVER_RETURNS, run};
+use crate::cli::machine::{Machine, NEVER_RETURNS, run, systemctl};
 use crate::cli::output::note;
-use crate::exit::ExitError;
+use crate::exit::{Exit, ExitError};
 use crate::invitation::short;
 use crate::octez_node::OctezNode;
 use crate::{input, load_balancers};
@@ -26,10 +26,10 @@ pub(in crate::cli) struct Setup {
     #[command(flatten)]
     place: Place,
     /// Create only the cluster: for new keys, or to move a key with its watermarks later
-    #[arg(long, conflicts_with_all = ["secret_key_file", "backup"])]
+    #[arg(long, conflicts_with_all = ["secret_key_file", "backup", "authorized_key"])]
     no_key: bool,
     /// Continue from backups of the watermarks, after all nodes are lost
-    #[arg(long, num_args = 1.., value_name = "FILE", value_parser = input::path_argument())]
+    #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = input::path_argument())]
     backup: Vec<PathBuf>,
 }
 
@@ -41,11 +41,21 @@ impl Setup {
         if !self.backup.is_empty() {
             read_backups(&self.backup)?;
         }
+        let was_used = machine.has_node() || settings::is_ours(machine);
         let (answers, has_moved) = match machine.file.exists() {
             false => (self.configure(machine).await?, false),
             true => (None, self.reconfigure(machine).await?),
         };
-        let status = self.start(machine).await?;
+        self.start(machine, was_used).await?;
+        if let Some(used) = machine.node()?.invitation().await?
+            && used.is_used()
+            && used.finished.is_none()
+        {
+            note("Waiting until the new nodes are added...");
+            // The next steps say what is still missing.
+            invite::wait_until_added(machine, &used.code).await.ok();
+        }
+        let status = machine.status().await?;
         if has_moved {
             invite::show_summary(machine).await?;
             invite::show_update(machine, short(&machine.config()?.peers_address))?;
@@ -100,7 +110,7 @@ impl Setup {
             place.wish().unwrap_or_else(|| "n1".to_owned()),
             place.address(found.as_ref()).await?,
         );
-        settings::check_address(address)?;
+        place::check_address(address)?;
         note(&format!("This machine is {name} at {address}."));
         let chain = baker::chain(found).await?;
         let baker = match *no_key && add.baker.is_none() {
@@ -133,9 +143,9 @@ impl Setup {
         ] {
             if let Some(new) = new.filter(|new| Some(new) != old.as_ref()) {
                 settings::set(machine, field, &new, add.yes).await?;
-                machine.stop().await?;
-                if machine.has_node() {
-                    machine.start().await.ok(); // a no to the next question must not leave it off
+                if machine.node()?.status().await.is_ok() {
+                    machine.stop().await?;
+                    machine.start().await.ok(); // its address may be gone; the next steps tell
                 }
             }
         }
@@ -144,36 +154,59 @@ impl Setup {
 
     /// Starts the node, or creates one. A new cluster beside the old one would sign twice, so `--yes` is not enough for
     /// a machine that has been in one.
-    async fn start(&self, machine: &Machine) -> Result<Status, ExitError> {
-        if machine.has_node() {
-            let mut started = machine.start().await;
-            if started.is_ok() {
-                match machine.status().await {
-                    Ok(status) if !status.joining => return Ok(status),
-                    Ok(_) => {}
-                    // The others have just told it that it was removed.
-                    Err(_off) => started = machine.start().await,
-                }
-            }
-            match started {
-                Ok(()) => note("This machine has run `quorate join`, and waits to be added."),
-                Err(error) if NEVER_RETURNS.contains(&error.exit) => note(&format!(
-                    "The old node of this machine cannot start: {error}"
-                )),
-                Err(error) => return Err(error),
-            }
-            let next = "nothing was changed. To add this machine to your cluster, run `quorate invite` on a node that works.\n\
-                        If all are lost, run here: quorate setup --backup FILE";
-            let question = "Is that cluster gone for good? This machine then begins a new one.";
-            if self.backup.is_empty() && talk::is_script() {
+    async fn start(&self, machine: &Machine, was_used: bool) -> Result<(), ExitError> {
+        if was_used {
+            let Some(why_not) = self.start_old(machine).await? else {
+                return Ok(());
+            };
+            note(&why_not);
+            let next = "nothing was changed. To add this machine to your cluster, run `quorate invite`\n\
+                        on a node that works. If all are lost, run in a terminal: quorate setup --backup FILE";
+            if talk::is_script() {
                 return Err(ExitError::failed(next));
             }
-            talk::require(question, self.add.yes && !self.backup.is_empty(), next).await?;
+            let question = "Is that cluster gone for good? This machine then begins a new one.";
+            talk::require(question, false, next).await?;
         }
         if let Some(old) = machine.create(&[]).await? {
             talk::put_aside(&old);
         }
-        machine.status().await
+        Ok(())
+    }
+
+    /// Starts the node that this machine has had. Returns why it cannot be used, if so.
+    async fn start_old(&self, machine: &Machine) -> Result<Option<String>, ExitError> {
+        let why_not = |text: &str| Ok(Some(text.to_owned()));
+        if !machine.has_node() {
+            return why_not("This machine was set up for a cluster, but its data is missing.");
+        }
+        if machine.node()?.status().await.is_err() {
+            if !self.backup.is_empty() {
+                return why_not("This machine has a node of a cluster, which is off.");
+            }
+            if machine.is_service() && systemctl("is-enabled quorate").is_err() {
+                let question = "This node is switched off. If its cluster was recovered on other machines,\nboth sign, and you get slashed. Start it?";
+                talk::require(question, self.add.yes, "the node stays off.").await?;
+            }
+        }
+        let start = async || {
+            machine.start().await?;
+            machine.status().await
+        };
+        let status = match start().await {
+            // The others may just have told it that it was removed. The next start says so.
+            Err(error) if error.exit == Exit::Failed => start().await,
+            started => started,
+        };
+        match status {
+            Ok(status) if status.joining => {
+                why_not("This machine has run `quorate join`, and waits to be added.")
+            }
+            Err(error) if NEVER_RETURNS.contains(&error.exit) => why_not(&format!(
+                "The old node of this machine cannot start: {error}"
+            )),
+            other => other.map(|_| None),
+        }
     }
 
     /// Stores and enrolls the keys, unless that is done. Returns the answers if an old signer must stop first.
@@ -200,6 +233,17 @@ impl Setup {
             .filter(|key| reports.enrolled(*key).is_none())
             .collect();
         let mut policies = reports.keys.iter().filter_map(|key| key.enrolled.as_ref());
+        let lacks = |key| {
+            policies
+                .clone()
+                .any(|policy| !policy.authorized_keys.contains(key))
+        };
+        if let Some(key) = add.authorized_key.iter().find(|key| lacks(key)) {
+            let what = format!(
+                "your keys are enrolled already. For each, run: quorate key edit KEY --authorized-key {key}"
+            );
+            return Err(ExitError::failed(what));
+        }
         let is_done = old.is_some() || policies.any(|policy| policy.role != KeyRole::Companion);
         if self.no_key || lost.is_empty() && is_done {
             return recover::close(machine).map(|()| None);
@@ -218,8 +262,13 @@ impl Setup {
         add.secrets.store(machine, &mut baker).await?;
         if !lost.is_empty() {
             recover::ask_off("the old nodes", add.yes).await?;
-            recover::check_silent(&chain, &lost).await?;
+            recover::check_silent(&chain, &lost, add.yes).await?;
             recover::enroll(machine, &chain, &self.backup).await?;
+            for key in baker.hashes().iter().filter(|key| !lost.contains(key)) {
+                note(&format!(
+                    "The backup lacks {key}. Run `quorate key add` now."
+                ));
+            }
         } else if add.is_free(&chain, &baker).await? {
             add.enroll(machine, &chain, &baker).await?;
         } else {
@@ -231,20 +280,22 @@ impl Setup {
     /// Adds two machines to a single one, and gives them the keys.
     async fn grow(&self, machine: &Machine, waiting: Option<Answers>) -> Result<(), ExitError> {
         let yes = self.add.yes;
-        let mut used = machine
-            .node()?
-            .invitation()
-            .await?
-            .filter(|invitation| invitation.is_used());
-        if machine.status().await?.nodes.len() == 1
-            || used.as_ref().is_some_and(|used| used.finished.is_none())
-        {
-            used = Invite {
+        let mut used = None;
+        if machine.status().await?.nodes.len() == 1 {
+            // What the operator must type to continue.
+            let mut command = vec!["setup".to_owned()];
+            command.extend(self.no_key.then(|| "--no-key".to_owned()));
+            command.extend(
+                self.add
+                    .authorized_key
+                    .iter()
+                    .map(|key| format!("--authorized-key {key}")),
+            );
+            let invite = Invite {
                 yes,
                 ..Invite::default()
-            }
-            .invite(machine, "setup")
-            .await?;
+            };
+            used = invite.invite(machine, &command.join(" ")).await?;
             if used.is_none() {
                 return show_baker(machine, "When both have joined,").await;
             }
@@ -267,18 +318,21 @@ impl Setup {
         if others.is_empty() {
             return Err(ExitError::failed(failures.join("\n")));
         }
-        // The yes for the guests was for the keys of this run, not for one that was added since.
+        // A yes in this run is also for the keys that wait for the old signer.
         let confirmed: Vec<_> = guests
             .iter()
             .map(|guest| guest.member.fingerprint)
-            .filter(|_| waiting.is_some() || !failures.is_empty())
+            .filter(|_| waiting.is_some())
             .collect();
         if let Some((chain, baker)) = waiting {
             let ready = format!("{} are ready. ", and(others.iter().map(|node| &node.name)));
             self.add.wait_until_free(&ready, &chain, &baker).await?;
             self.add.enroll(machine, &chain, &baker).await?;
         }
-        let sent = keys::send(machine, &confirmed, yes).await;
+        let sent = match failures.is_empty() {
+            true => keys::send(machine, &confirmed, yes).await,
+            false => Err(ExitError::failed(failures.join("\n"))),
+        };
         if sent.is_ok() {
             show_ready(machine, if others.len() == 2 { "three" } else { "five" }).await?;
         }
