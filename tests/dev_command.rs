@@ -151,6 +151,7 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
     let dir = directory();
     // The printed commands must work when copied.
     let dir = dir.path().join("it's a $HOME");
+    std::fs::create_dir(&dir).unwrap(); // otherwise, this name is taken for a mistake
     let mut running = Running::start(&dir);
     // The demo starts the first leader again, so that node has another process now.
     let line = running.line_with("Kill the leader");

@@ -69,7 +69,7 @@ fn off(machine: &Machine, config: &Config, error: &ExitError) -> String {
         .map(|time| format!(" since {time}"))
         .unwrap_or_default();
     let why = machine.why_off();
-    if why.contains("quorate init --again") {
+    if why.contains("quorate init --again") || why.contains("leave it stopped") {
         return format!(
             "This node cannot start: {why}\nTo replace it with this or another machine, run on a node that works:\n  quorate invite"
         );
