@@ -1,6 +1,6 @@
 //! A machine of the cluster: a `quorate node` process, its disk and its audit file.
 
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
@@ -9,6 +9,7 @@ use node::dev::deadline::wait_for;
 use node::dev::ports::Ports;
 use node::dev::process::NodeProcess;
 use raft_store::disk;
+use rustix::process::Signal;
 use tokio::time::Duration;
 
 use super::error::ScenarioError;
@@ -34,6 +35,9 @@ pub(crate) struct Machine {
 
 /// The name of the audit file. It is not on the lossy disk, so that a power cut keeps it.
 const AUDIT: &str = "audit.jsonl";
+
+/// How long a thread may stay in the kernel after SIGSTOP, for example in an fsync.
+const PAUSE_LIMIT: Duration = Duration::from_secs(30);
 
 impl Machine {
     /// Creates a machine with an empty disk, whose process is not running.
@@ -92,6 +96,31 @@ impl Machine {
     pub(crate) fn start(&mut self) -> Result<(), ScenarioError> {
         seal(&self.audit())?;
         Ok(self.process.start()?)
+    }
+
+    /// Pauses its process with SIGSTOP, and waits until every thread has left the kernel and stands still.
+    pub(crate) async fn pause(&self) -> Result<(), ScenarioError> {
+        self.process.signal(Signal::STOP)?;
+        let threads = format!("/proc/{}/task", self.process.pid().unwrap_or_default());
+        let look = || async {
+            for thread in fs::read_dir(&threads).map_err(|error| error.to_string())? {
+                let stat = thread.and_then(|thread| fs::read_to_string(thread.path().join("stat")));
+                let stat = stat.map_err(|error| error.to_string())?;
+                // The state follows the name, which is in parentheses and may contain anything.
+                let rest = stat.rsplit(')').next().unwrap_or_default();
+                match rest.split_whitespace().next() {
+                    Some("T") => {}
+                    other => return Err(format!("a thread has state {other:?}")),
+                }
+            }
+            Ok(())
+        };
+        Ok(wait_for("a process to stand still", PAUSE_LIMIT, look).await?)
+    }
+
+    /// Lets its paused process continue.
+    pub(crate) fn resume(&self) -> Result<(), ScenarioError> {
+        Ok(self.process.signal(Signal::CONT)?)
     }
 
     /// Waits until a power cut has frozen its disk.
@@ -174,7 +203,7 @@ mod tests {
         ] {
             disk::write_atomically(&file, &[written.as_bytes()]).unwrap();
             seal(&file).unwrap();
-            assert_eq!(std::fs::read_to_string(&file).unwrap(), left);
+            assert_eq!(fs::read_to_string(&file).unwrap(), left);
         }
     }
 }

@@ -1,13 +1,10 @@
 //! Processes that are paused, or that get almost no processor time.
 
-use std::fs;
 use std::time::Duration;
 
 use checker::history::Event;
-use node::dev::deadline::{Deadline, wait_for};
-use rustix::process::Signal;
+use node::dev::deadline::wait_for;
 
-use crate::real::audit;
 use crate::real::context::ScenarioContext;
 use crate::real::control_group::ControlGroup;
 use crate::real::error::ScenarioError;
@@ -36,7 +33,7 @@ pub(crate) const ALL: &[Scenario] = &[
     },
 ];
 
-/// How long the leader is paused.
+/// How long the leader is paused at least.
 const PAUSE: Duration = Duration::from_secs(5);
 
 async fn paused(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
@@ -45,24 +42,15 @@ async fn paused(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         context.wait_for_signatures(3).await?;
         let leader = context.world()?.leader().await?;
         let began_us = monotonic_us();
-        signal(context, leader, Signal::STOP)?;
-        stands_still(context, leader).await?;
-        let until = Deadline::after(PAUSE);
-        let next = next_leader(context, leader).await?;
-        tokio::time::sleep(until.left()).await;
-        let released = released_since(context, next, began_us)?;
-        if released == 0 {
-            return Err(ScenarioError::no_effect(
-                PAUSED,
-                format!("node {next} released nothing meanwhile"),
-            ));
-        }
+        context.world()?.machine(leader)?.pause().await?;
+        tokio::time::sleep(PAUSE).await;
+        let released = released_by_others(context, leader, began_us).await?;
         let proof = format!(
-            "its process was in state T for {} s; node {next} released {released} signatures",
-            PAUSE.as_secs()
+            "its process was in state T for {} s; the others released {released} signatures",
+            monotonic_us().saturating_sub(began_us) / 1_000_000
         );
         let fault = context.fault(began_us, PAUSED, &[leader], &proof);
-        signal(context, leader, Signal::CONT)?;
+        context.world()?.machine(leader)?.resume()?;
         context.fault_ended(fault);
         context.world_mut()?.ready(&NODES).await?;
     }
@@ -71,61 +59,27 @@ async fn paused(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 const PAUSED: &str = "leader paused";
 
-fn signal(context: &ScenarioContext, node: u64, signal: Signal) -> Result<(), ScenarioError> {
-    Ok(context.world()?.machine(node)?.process().signal(signal)?)
-}
-
-/// Waits until the process is stopped.
-async fn stands_still(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    let pid = context
-        .world()?
-        .machine(node)?
-        .process()
-        .pid()
-        .unwrap_or_default();
-    let stat = format!("/proc/{pid}/stat");
-    let look = || async {
-        let text = fs::read_to_string(&stat).map_err(|error| error.to_string())?;
-        // The state follows the name, which is in parentheses and may contain anything.
-        let state = text
-            .rsplit(')')
-            .next()
-            .and_then(|rest| rest.split_whitespace().next());
-        match state {
-            Some("T") => Ok(()),
-            other => Err(format!("its state is {other:?}")),
-        }
-    };
-    let stopped = wait_for("a process to stand still", PATIENCE, look).await;
-    stopped.map_err(|error| ScenarioError::no_effect(PAUSED, error))
-}
-
-/// Waits for a new leader.
-async fn next_leader(context: &ScenarioContext, paused: u64) -> Result<u64, ScenarioError> {
-    let world = context.world()?;
-    let look = || async {
-        for id in NODES.into_iter().filter(|id| *id != paused) {
-            let status = world.status(id).await.map_err(|error| error.to_string())?;
-            if let Some(leader) = status.leader.filter(|leader| *leader != paused) {
-                return Ok(leader);
-            }
-        }
-        Err(format!("there is no leader but node {paused}"))
-    };
-    Ok(wait_for("another leader", PAUSE, look).await?)
-}
-
-/// Returns how many signatures a node has released since `since_us`.
-fn released_since(
+/// Waits until the other nodes have released signatures since `since_us`, and returns their number. All bakers may
+/// wait for the paused node for a while, and the first new leader need not stay.
+async fn released_by_others(
     context: &ScenarioContext,
-    node: u64,
+    paused: u64,
     since_us: u64,
 ) -> Result<usize, ScenarioError> {
-    let lines = audit::read(&context.world()?.machine(node)?.audit())?;
-    let released = |line: &&checker::history::Line| {
-        line.at_us > since_us && matches!(line.event, Event::Released { .. })
+    let world = context.world()?;
+    let look = || async {
+        let lines = world.audits().map_err(|error| error.to_string())?;
+        let released = lines.iter().filter(|line| {
+            line.at_us > since_us
+                && matches!(line.event, Event::Released { node, .. } if node != paused)
+        });
+        match released.count() {
+            0 => Err("they released nothing".to_owned()),
+            count => Ok(count),
+        }
     };
-    Ok(lines.iter().filter(released).count())
+    let released = wait_for("the other nodes to sign", PATIENCE, look).await;
+    released.map_err(|error| ScenarioError::no_effect(PAUSED, error))
 }
 
 /// How long the leader may run in each period of 100 ms.

@@ -110,7 +110,7 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     let (_, pair) = choose_pair(context)?;
     let [killed, running] = pair;
     let began_us = monotonic_us();
-    swap_between_writes(context, pair, running).await?;
+    swap_between_writes(context, pair).await?;
     context.wait_for_signatures(3).await?;
 
     // The data directory at its path belongs to the other node, which has locked it.
@@ -129,7 +129,7 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         copies::last_log_line(&log)
     );
 
-    swap_between_writes(context, pair, running).await?;
+    swap_between_writes(context, pair).await?;
     guard_is_written(context, running).await?;
     context.wait_for_signatures(2).await?;
     // This is its own data directory, but with the rollback guard of the other node.
@@ -154,15 +154,35 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     context.wait_for_signatures(2).await
 }
 
-/// Swaps the directories just after `running` has written its rollback guard. In the middle of that, the
-/// node would not find its new file, and end.
+/// Swaps the directories while no node replaces one of its files. In the middle of that, a node would not
+/// find its new file, and end.
 async fn swap_between_writes(
     context: &ScenarioContext,
     pair: [u64; 2],
-    running: u64,
 ) -> Result<(), ScenarioError> {
-    guard_is_written(context, running).await?;
-    swap(context, pair)
+    let world = context.world()?;
+    let running = world.running();
+    let running = pair.into_iter().filter(|id| running.contains(id));
+    let machines = running.map(|id| world.machine(id));
+    let machines = machines.collect::<Result<Vec<_>, _>>()?;
+    let attempt = || async {
+        let mut is_writing = false;
+        for machine in &machines {
+            machine.pause().await?;
+            let files = copies::files(&machine.process().data_dir())?;
+            is_writing |= files
+                .iter()
+                .any(|file| file.extension().is_some_and(|end| end == "new"));
+        }
+        let swapped = match is_writing {
+            true => Err(ScenarioError::step("a node is writing a file")),
+            false => swap(context, pair),
+        };
+        machines.iter().try_for_each(|machine| machine.resume())?;
+        swapped
+    };
+    let look = || async { attempt().await.map_err(|error| error.to_string()) };
+    Ok(wait_for("a moment between two writes", PATIENCE, look).await?)
 }
 
 /// Waits until a running node has written its rollback guard again.
