@@ -35,7 +35,7 @@ pub fn render(admin: &Admin, monitor: &Monitor, metrics: &Metrics) -> String {
             body {
                 header class=(class(signing.outlook)) {
                     h1 { (signing.title) }
-                    p { (with_code(&signing.reason)) }
+                    p.key[signing.reason.starts_with("tz")] { (with_code(&signing.reason)) }
                     @if status.settling {
                         p { "Some nodes have not reported yet." }
                     } @else if status.me.is_some() {
