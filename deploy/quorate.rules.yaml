@@ -20,6 +20,20 @@ groups:
           summary: Quorate has no leader and cannot sign
           description: No majority of the nodes is connected. Run `quorate cluster status` on each node.
 
+      - alert: QuorateOtherSigner
+        expr: max by (job, key) (quorate_other_signer_level) > 0
+        labels: { severity: page }
+        annotations:
+          summary: Another signer uses {{ $labels.key }}, so Quorate has disabled it
+          description: Find that signer and switch it off permanently. `quorate cluster status` shows the proof, and how to continue.
+
+      - alert: QuorateDenounced
+        expr: max by (job, key) (quorate_denunciations) > 0
+        labels: { severity: page }
+        annotations:
+          summary: The baker of {{ $labels.key }} was denounced for signing twice
+          description: Each further double signature costs more of your stake. Find the other signer now, and switch it off.
+
       - alert: QuorateSignsNothing
         # The first part notices a busy baker within a minute, the second one a baker that rarely has rights. They leave out
         # what is expected, which is refusals until the first level of a new key, and what has its own alert.
@@ -33,7 +47,7 @@ groups:
               + sum by (job) (increase(quorate_failures_total{reason!~"no_leader|not_leader"}[30m])) > 5
               unless sum by (job) (increase(quorate_requests_total{result=~"signed|replayed"}[30m])) > 0
           )
-          unless on (job) max_over_time(ALERTS{alertname="QuorateNoLeader"}[2m])
+          unless on (job) max_over_time(ALERTS{alertname=~"QuorateNoLeader|QuorateOtherSigner"}[2m])
         for: 15s
         labels: { severity: page }
         annotations:
@@ -54,7 +68,7 @@ groups:
           )
           and max by (job) (quorate_keys_enabled) > 0
           unless sum by (job) (increase(quorate_refusals_total{reason="below_first_level"}[3m])) > 0
-          unless on (job) ALERTS{alertname=~"QuorateNoLeader|QuorateSignsNothing|QuorateUnknownMessage"}
+          unless on (job) ALERTS{alertname=~"QuorateNoLeader|QuorateOtherSigner|QuorateSignsNothing|QuorateUnknownMessage"}
         for: 2m
         labels: { severity: page }
         annotations:
@@ -62,6 +76,21 @@ groups:
           description: >-
             Quorate is ready to sign. Check that the baker and its node are running, and that your load balancer has the addresses of
             the nodes.
+
+      - alert: QuorateMissesAttestations
+        # Needs `octez_node` in node.toml. It waits for the alerts that know the reason, and stays silent after them.
+        expr: |
+          sum by (job, key) (increase(quorate_missed_attestations_total[1h])) > 30
+            and sum by (job, key) (increase(quorate_missed_attestations_total[5m])) > 0
+          unless on (job) max_over_time(ALERTS{
+            alertname=~"QuorateNoLeader|QuorateOtherSigner|QuorateSignsNothing|QuorateBakerStopped|QuorateUnknownMessage",
+            alertstate="firing"
+          }[1h])
+        for: 3m
+        labels: { severity: page }
+        annotations:
+          summary: The chain counts the attestations of {{ $labels.key }} as missed
+          description: Your baker is off, does not reach Quorate, or is too late. `quorate cluster status` shows what was signed.
 
       - alert: QuorateConflict
         expr: sum by (job, key) (increase(quorate_conflicts_total[5m])) > 0
@@ -190,6 +219,14 @@ groups:
         annotations:
           summary: The chain continues, but your baker has asked for no signature for 300 levels
           description: Check that the baker is running and uses the address of Quorate or its load balancer.
+
+      - alert: QuorateWitnessBlind
+        expr: max by (job) (quorate_witness_blind) == 1
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: Quorate would not see another signer with your key
+          description: Its octez-node does not answer, or has no mempool. `quorate cluster status` says which.
 
       - alert: QuorateDiskAlmostFull
         expr: quorate_disk_almost_full == 1

@@ -94,3 +94,35 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="QuorateNoBackup",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateVersionsDiffer",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+
+  - name: another signer was found, so requests are refused, and its baker is denounced later
+    interval: 15s
+    input_series:
+      - { series: 'quorate_other_signer_level{job="quorate",instance="n1",key="tz1a"}', values: "0x4 900x40" }
+      - { series: 'quorate_other_signer_level{job="quorate",instance="n1",key="tz1b"}', values: "0x44" }
+      - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="disabled"}', values: "0x4 5+5x40" }
+      - { series: 'quorate_denunciations{job="quorate",instance="n1",key="tz1b"}', values: "0x36 1x8" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateOtherSigner",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
+      - expr: ALERTS{alertstate="firing",key="tz1b"}
+        eval_time: 10m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateDenounced",alertstate="firing",job="quorate",key="tz1b",severity="page"}', value: 1 }
+
+  - name: one baker misses every attestation, one a few, and one those of an outage that has its own alert
+    interval: 1m
+    input_series:
+      - { series: 'quorate_missed_attestations_total{job="quorate",instance="n1",key="tz1a"}', values: "0+10x40" }
+      - { series: 'quorate_missed_attestations_total{job="quorate",instance="n1",key="tz1b"}', values: "0x10 3x10 6x20" }
+      - { series: 'quorate_missed_attestations_total{job="other",instance="n1",key="tz1c"}', values: "0+10x40" }
+      - { series: 'quorate_ready{job="other",instance="n1"}', values: "0x5 1x35" }
+      - { series: 'quorate_witness_blind{job="quorate",instance="n1"}', values: "1x40" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateMissesAttestations",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateWitnessBlind",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }

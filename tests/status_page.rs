@@ -12,7 +12,7 @@ use crate::world::{PATIENCE, World, attestation, directory, plan};
 
 /// Opens the page of a node on a small screen, and returns its content. Writes a screenshot, so that
 /// a person can look at it.
-async fn open(world: &World, id: u64, name: &str) -> String {
+pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
     let profile = directory();
     let screenshot = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png"));
     let mut chromium = Command::new("chromium");

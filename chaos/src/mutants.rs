@@ -201,7 +201,9 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
 const fn theme(mutant: Mutant) -> Theme {
     match mutant {
         Mutant::AppendNotSynced | Mutant::RestartTrustsPageCache => Theme::Restarts,
-        Mutant::VoteNotSynced | Mutant::LeaderRestoreLeftOn => Theme::Elections,
+        Mutant::VoteNotSynced | Mutant::LeaderRestoreLeftOn | Mutant::OwnSignatureAccused => {
+            Theme::Elections
+        }
         Mutant::ReleaseBeforeCommit
         | Mutant::DecisionFromLocalState
         | Mutant::TwoDigestsForOneLevelRound

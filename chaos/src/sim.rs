@@ -22,6 +22,7 @@ pub mod healing;
 pub mod history;
 pub mod host;
 pub mod keys;
+pub mod mempool;
 pub mod nemesis;
 pub mod network;
 pub mod operator;

@@ -13,14 +13,18 @@ use tezos::{ChainId, Level};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::exit::ExitError;
 use crate::metrics::Metrics;
 use crate::octez_node::OctezNode;
 use crate::problems::Problems;
+use crate::witness::MINUTE;
 
 /// How far above the head a message may be. A synced octez-node is up to 90 seconds behind, which is 90
 /// levels on the fastest test networks.
 const LEVELS_MAX: u32 = 100;
-const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The other ten levels may pass between two requests.
+const LEVELS_BETWEEN: u32 = 10;
 
 /// The head of the chain, as far as this node knows it. At first it knows nothing, and refuses
 /// nothing. Cheap to clone.
@@ -28,21 +32,34 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub struct ChainHead(watch::Sender<Option<(ChainId, Level)>>);
 
 impl ChainHead {
-    /// Keeps asking an octez-node. Runs until it is aborted.
-    pub async fn watch(self, node: OctezNode, metrics: Arc<Metrics>, problems: Problems) {
+    /// Keeps asking an octez-node: at most once in `interval`, and once a minute on Mainnet. Runs until it is
+    /// aborted.
+    pub async fn watch(
+        self,
+        node: OctezNode,
+        interval: Duration,
+        metrics: Arc<Metrics>,
+        problems: Problems,
+    ) {
+        let mut pause = interval;
         let level = Gauge::<i64>::default();
         let help = "Level of the chain's head, 0 if the octez-node does not respond or is behind";
         metrics.register_one("chain_head_level", help, &level);
         loop {
             let read = node.head().await;
-            // The rest of the text is about the options of a command.
-            let error = read.as_ref().err();
-            let error = error.and_then(|error| error.what.split(';').next());
-            problems.set_source("octez_node", error.map(str::to_owned));
+            problems.set_source("octez_node", read.as_ref().err().map(ExitError::problem));
             let head = read.ok();
             level.set(head.map_or(0, |(_, level)| level.get().into()));
-            self.0.send_replace(head);
-            sleep(INTERVAL).await;
+            let before = self.0.send_replace(head);
+            let rise = head.zip(before);
+            let rise = rise.map_or(0, |((_, now), (_, then))| {
+                now.get().saturating_sub(then.get())
+            });
+            let next = pause.saturating_mul(LEVELS_BETWEEN).checked_div(rise);
+            // It only doubles, because a short pause says little about the speed of the chain.
+            let longest = pause.saturating_mul(2).min(interval.saturating_mul(MINUTE));
+            pause = next.map_or(interval, |next| next.clamp(interval, longest));
+            sleep(pause).await;
         }
     }
 

@@ -1,7 +1,9 @@
 //! What all HTTP clients of a node have in common.
 
 use std::error::Error;
+use std::time::Duration;
 
+use reqwest::redirect::Policy;
 use rustls::{ClientConfig, RootCertStore};
 
 /// Returns a builder for a client of plain HTTP that uses no proxy.
@@ -17,6 +19,18 @@ pub fn https_builder() -> reqwest::ClientBuilder {
     // Reqwest needs a TLS provider even for plain HTTP. This fails if there is one already.
     drop(rustls::crypto::ring::default_provider().install_default());
     reqwest::Client::builder().no_proxy()
+}
+
+/// Returns a client for this URL that follows no redirect.
+///
+/// # Errors
+/// Returns an error if HTTPS is needed, and the machine has no certificate authorities.
+pub(crate) fn for_url(url: &str, limit: Duration) -> reqwest::Result<reqwest::Client> {
+    let builder = match url.starts_with("https:") {
+        true => https_builder(),
+        false => builder(),
+    };
+    builder.timeout(limit).redirect(Policy::none()).build()
 }
 
 /// Returns the text of an error with its causes. The text of reqwest leaves out the TLS error.

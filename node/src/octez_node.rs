@@ -1,16 +1,18 @@
-//! Asks an octez-node for the head of the chain, and about bakers.
+//! Asks an octez-node for the head of the chain, about bakers, and for its mempool.
 
 pub(crate) mod baker;
+pub(crate) mod delegate;
+pub mod mempool;
 
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use chrono::{DateTime, Utc};
 use client::Endpoint;
 use http_body_util::{BodyExt as _, Limited};
 use reqwest::header::LOCATION;
-use reqwest::redirect::Policy;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tezos::typed::trim;
@@ -32,10 +34,18 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// The RPC address of an octez-node, and the chain that it must be on.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct OctezNode {
     chain: ChainId,
     node: Endpoint,
+    /// It keeps the connection open. A TLS handshake has more bytes than ten answers.
+    http: Arc<OnceLock<reqwest::Client>>,
+}
+
+impl PartialEq for OctezNode {
+    fn eq(&self, other: &Self) -> bool {
+        (self.chain, &self.node) == (other.chain, &other.node)
+    }
 }
 
 #[derive(Deserialize)]
@@ -72,7 +82,8 @@ impl FromStr for OctezNode {
         };
         // The text may have a password, so it is not repeated.
         let node = node.map_err(|_text| "this is not the address of an octez-node; write one such as http://127.0.0.1:8732")?;
-        Ok(Self { chain, node })
+        let http = Arc::default();
+        Ok(Self { chain, node, http })
     }
 }
 
@@ -83,6 +94,16 @@ impl OctezNode {
     /// Returns an error if the node does not answer, is on another chain, or is not synced, or if
     /// the head is old.
     pub async fn head(&self) -> Result<(ChainId, Level), ExitError> {
+        Ok((self.chain, self.head_and_age().await?.0))
+    }
+
+    /// Returns the chain that it must be on.
+    pub(crate) const fn chain(&self) -> ChainId {
+        self.chain
+    }
+
+    /// Like [`Self::head`], but returns the level and how long ago that block was made.
+    pub(crate) async fn head_and_age(&self) -> Result<(Level, Duration), ExitError> {
         let (chain, node) = (&self.chain, self.name());
         let head: Header = self.ask("/chains/main/blocks/head/header").await?;
         if head.chain_id != *chain {
@@ -102,7 +123,7 @@ impl OctezNode {
         }
         let made = SystemTime::from(head.timestamp);
         let age = now().duration_since(made);
-        if age.unwrap_or_else(|ahead| ahead.duration()) > AGE_MAX {
+        if age.clone().unwrap_or_else(|ahead| ahead.duration()) > AGE_MAX {
             return Err(ExitError::failed(format!(
                 "the head of the octez-node at {node} is from {}, more than {} seconds from this machine's clock; \
                  fix the clock or the node, or use `--chain {chain}=LEVEL`",
@@ -110,7 +131,7 @@ impl OctezNode {
                 AGE_MAX.as_secs()
             )));
         }
-        Ok((*chain, head.level))
+        Ok((head.level, age.unwrap_or_default()))
     }
 
     /// Reads an address, which may lack its port, and asks the node for its chain.
@@ -165,12 +186,13 @@ impl OctezNode {
                 self.chain
             ))
         };
-        let http = match node.starts_with("https:") {
-            true => http_client::https_builder(),
-            false => http_client::builder(),
+        let http = match self.http.get() {
+            Some(http) => http,
+            None => {
+                let http = http_client::for_url(&node, PATIENCE).map_err(unreachable)?;
+                self.http.get_or_init(|| http)
+            }
         };
-        let http = http.timeout(PATIENCE).redirect(Policy::none());
-        let http = http.build().map_err(unreachable)?;
         let answer = http.get(format!("{}{path}", self.node)).send().await;
         let answer = answer.map_err(unreachable)?;
         let status = answer.status();
@@ -195,6 +217,7 @@ impl OctezNode {
             Err(error) => Err(describe(&*error)),
         };
         understood.map_err(|what| {
+            let path = path.split('?').next().unwrap_or_default();
             ExitError::failed(format!(
                 "{node} does not answer {path} as an octez-node does: {what}; use the RPC address of an octez-node, by \
                  default http://127.0.0.1:8732"

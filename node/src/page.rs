@@ -45,7 +45,7 @@ pub fn render(admin: &Admin, monitor: &Monitor, metrics: &Metrics) -> String {
                 main {
                     (next_steps(&status, &health))
                     @if status.me.is_some() { (nodes(&status)) }
-                    @if let Some(replica) = admin.cluster.replica() { (keys(&replica.state(), now_s)) }
+                    @if let Some(replica) = admin.cluster.replica() { (keys(&status, &replica.state(), now_s)) }
                     (latency::section(&recent))
                     (unsigned(&status))
                 }
@@ -140,16 +140,21 @@ fn nodes(status: &Status) -> Markup {
     }
 }
 
-fn keys(state: &StateRef<'_>, now_s: u64) -> Markup {
+fn keys(status: &Status, state: &StateRef<'_>, now_s: u64) -> Markup {
     html! {
         section {
             h2 { "Keys" }
             @if state.keys.is_empty() { p { "No key is enrolled. Run " code { "quorate key enroll" } } }
-            div.wide { table {
-                @for (hash, key) in &state.keys {
-                    tr { td { code { (hash) } } td { (last_signed(state, (hash, key), now_s)) } }
+            @for today in &status.keys {
+                div.key {
+                    p { code { (today.key) } }
+                    p.bad[today.problem.is_some()] { strong { (today.text) } }
+                    @if let Some(key) = state.keys.get(&today.key) { (last_signed(state, (&today.key, key), now_s)) }
                 }
-            } }
+            }
+            @if let Some(reason) = &status.not_watched {
+                p.warning { "Nobody looks for another signer: " (with_code(reason)) }
+            }
         }
     }
 }
@@ -162,8 +167,7 @@ fn last_signed(
 ) -> Markup {
     let age = |at_s: u64| duration(now_s.saturating_sub(at_s));
     html! {
-        @if !key.enabled { p.warning { "disabled" } }
-        @if key.watermarks.is_empty() { "nothing signed yet" }
+        @if key.watermarks.is_empty() { p { "nothing signed yet" } }
         @for ((chain, kind), watermark) in &key.watermarks {
             p title=(chain) {
                 (kind.name()) " " (watermark.level_round) ", "
@@ -195,6 +199,10 @@ impl Pages for Admin {
 
     fn haproxy(&self) -> Option<String> {
         load_balancers::haproxy(&self.config, &status(self).hosts())
+    }
+
+    fn not_baking(&self) -> Option<String> {
+        status(self).not_baking
     }
 
     fn checked_by(&self, client: std::net::IpAddr) {

@@ -52,7 +52,7 @@ use crate::peers::guests::SharedHost;
 use crate::peers::tls_transport::TlsTransport;
 use crate::power::PowerGauges;
 use crate::problems::Problems;
-use crate::{power, telemetry};
+use crate::{heartbeat, power, telemetry};
 pub use capabilities::watch as watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
@@ -204,16 +204,13 @@ async fn run(
     }
     tasks.spawn(admin::share_notes(Arc::clone(&admin)));
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
+    let head = watch_chain(&admin, &mut tasks);
     let ended = drain.ended();
     tasks.spawn(async move {
         if let Err(error) = admin::serve(listeners.admin, admin, ended).await {
             tracing::error!(%error, "the admin socket failed");
         }
     });
-    let head = ChainHead::default();
-    if let Some(node) = config.octez_node.clone() {
-        tasks.spawn(head.clone().watch(node, Arc::clone(&metrics), problems));
-    }
     let signing = Signing {
         cluster: cluster.clone(),
         keyring,
@@ -250,6 +247,28 @@ async fn run(
         true => Err(cluster.leave()),
         false => Ok(()),
     }
+}
+
+/// Starts the tasks that ask the octez-node and send heartbeats. Returns the head that they keep current.
+fn watch_chain(admin: &Arc<Admin>, tasks: &mut JoinSet<()>) -> ChainHead {
+    let (config, cluster, witness) = (&admin.config, &admin.cluster, &admin.witness);
+    let head = ChainHead::default();
+    witness.register(&admin.metrics, cluster.clone());
+    tasks.spawn(witness.clone().count(cluster.clone(), config.clone()));
+    tasks.spawn(admin::share_records(Arc::clone(admin)));
+    if let Some(node) = &config.octez_node {
+        let (metrics, problems) = (Arc::clone(&admin.metrics), admin.problems.clone());
+        let (times, interval) = (config.times.clone(), config.times.witness_interval);
+        tasks.spawn(
+            head.clone()
+                .watch(node.clone(), interval, metrics, problems),
+        );
+        tasks.spawn(witness.clone().watch(cluster.clone(), node.clone(), times));
+    }
+    if let Some(url) = config.heartbeat_url.clone() {
+        tasks.spawn(heartbeat::send(url, Arc::clone(admin)));
+    }
+    head
 }
 
 /// All ports of a node. They are bound before the node joins its cluster, so that a port that is in

@@ -106,6 +106,14 @@ pub enum AuditEvent<'a> {
         /// The node that forwarded the request, if one did.
         forwarded_by: Option<u64>,
     },
+    /// The mempool has a preattestation that this cluster has not signed, and the key is about to be disabled.
+    OtherSigner {
+        key: PublicKeyHash,
+        /// The signed message.
+        #[serde(serialize_with = "as_hex")]
+        bytes: &'a [u8],
+        signature: &'a Signature,
+    },
     /// A refusal is about to leave the node that decided.
     Refused {
         /// The last entry that was committed for the request, if there is one.

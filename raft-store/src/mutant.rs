@@ -89,6 +89,8 @@ mutants! {
     OldNodesNotStopped = "old nodes not stopped",
     /// Apply an entry differently on one node.
     OneStateDiffers = "one state differs",
+    /// Look for another signer with a state that no majority has confirmed.
+    OwnSignatureAccused = "other signer found without confirmation",
 }
 
 /// Returns whether the mutant is active in this thread.

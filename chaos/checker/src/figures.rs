@@ -151,6 +151,7 @@ impl Count {
             | Event::Released { .. }
             | Event::Refused { .. }
             | Event::Proved { .. }
+            | Event::OtherSigner { .. }
             | Event::OperatorAsked { .. }
             | Event::Decided { .. }
             | Event::OperatorReplied { .. }

@@ -305,6 +305,15 @@ pub enum Event {
         /// The entry that permitted it.
         entry: Entry,
     },
+    /// A node took a signature for that of another signer.
+    OtherSigner {
+        /// The node.
+        node: u64,
+        /// The key.
+        key: String,
+        /// The signed message, hexadecimal.
+        bytes: String,
+    },
     /// An operator sent a command.
     OperatorAsked {
         /// The unique number of the command.

@@ -11,6 +11,7 @@ mod one_message;
 mod one_signature;
 mod operators;
 mod order;
+mod own_signatures;
 mod policy;
 mod processes;
 mod reason;
@@ -88,5 +89,6 @@ fn of_one_cluster<'c>() -> Vec<Box<dyn Check<'c> + 'c>> {
         Box::<new_voters::NewVoters>::default(),
         Box::<removed::Removed>::default(),
         Box::<state_hashes::StateHashes<'c>>::default(),
+        Box::<own_signatures::OwnSignatures<'c>>::default(),
     ]
 }

@@ -49,6 +49,8 @@ pub enum Invariant {
     I19,
     /// All nodes have the same state after the same entry.
     I20,
+    /// The cluster never takes its own signature for that of another signer.
+    I21,
     /// The history proves nothing: it is incomplete or contradictory, or nothing was signed. This
     /// says nothing about the signer.
     Evidence,
@@ -56,7 +58,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants, in the order of their numbers.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -77,6 +79,7 @@ impl Invariant {
         Self::I18,
         Self::I19,
         Self::I20,
+        Self::I21,
         Self::Evidence,
     ];
 
@@ -103,6 +106,7 @@ impl Invariant {
             Self::I18 => "a removed node releases nothing",
             Self::I19 => "after a change of the voters, one of them may fail",
             Self::I20 => "all nodes have the same state after the same entry",
+            Self::I21 => "no own signature is taken for that of another signer",
             Self::Evidence => "the history is complete, and something was signed",
         }
     }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::coverage::Coverage;
 use super::history::History;
+use super::mempool::SimMempool;
 use super::network::{Machine, Network};
 use super::plan::Plan;
 
@@ -24,6 +25,8 @@ pub struct Environment {
     pub coverage: Coverage,
     /// The network between the machines.
     pub network: Network,
+    /// The preattestations that were released.
+    pub mempool: SimMempool,
     /// The node of each machine that has one.
     nodes: Mutex<BTreeMap<Machine, u64>>,
     signed: Mutex<BTreeMap<String, BTreeSet<String>>>,
@@ -42,6 +45,7 @@ impl Environment {
             history: History::new(),
             coverage: Coverage::default(),
             network: Network::new(plan.seed, plan.conditions),
+            mempool: SimMempool::default(),
             nodes: Mutex::default(),
             signed: Mutex::default(),
             unexplained: Mutex::default(),

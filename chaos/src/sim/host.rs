@@ -257,6 +257,10 @@ impl Host {
         let keyring = Arc::new(self.hsm.keyring(&running.process));
         let drain = running.drain.clone();
         runtime::spawn(process::sign(running, keyring));
+        runtime::spawn(process::watch(
+            cluster.clone(),
+            self.environment.mempool.clone(),
+        ));
         let stop = tokio::select! {
             // In this order, so that a simulation takes the same path every time.
             biased;

@@ -89,6 +89,7 @@ impl AuditSink for HistoryRecorder {
                 signature,
                 ..
             } => {
+                environment.mempool.add(key, bytes, signature);
                 let bytes = hex::encode(bytes);
                 // Several nodes may have signed. Only the recorded signature is released.
                 if !replayed && environment.signatures(&bytes) > 1 {
@@ -122,6 +123,11 @@ impl AuditSink for HistoryRecorder {
                     keys: keys.collect(),
                 });
             }
+            AuditEvent::OtherSigner { key, bytes, .. } => history.write(Event::OtherSigner {
+                node,
+                key: key_text(key),
+                bytes: hex::encode(bytes),
+            }),
             // The simulated signers and disks record these themselves.
             AuditEvent::Proved { .. }
             | AuditEvent::Signed { .. }

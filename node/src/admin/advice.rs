@@ -53,6 +53,17 @@ impl Status {
         keys.len()
     }
 
+    /// Says that another signer uses a key, or that a baker was denounced.
+    pub(crate) fn stake_at_risk(&self) -> Option<Signing> {
+        let stopped = self.keys.iter().find(|key| key.other_signer.is_some());
+        let denounced = self.keys.iter().find(|key| key.denunciations > 0);
+        let (title, key) = match stopped {
+            Some(key) => ("another signer uses your key", key),
+            None => ("your stake is at risk", denounced?),
+        };
+        Some(Signing::new(Outlook::Bad, title, key.problem.clone()?))
+    }
+
     /// Returns the first reason why this node gets no signature, whatever the baker asks for.
     pub(super) fn cannot_sign(&self) -> Option<Signing> {
         let none = "your baker gets no signatures";

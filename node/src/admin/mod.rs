@@ -13,7 +13,9 @@ mod notes;
 mod report;
 mod sending;
 mod serve;
+mod sharing;
 mod signing;
+mod today;
 mod types;
 mod watermarks;
 
@@ -33,7 +35,9 @@ pub use key_status::{NodeKeyStatus, check_no_token_has, key_set_to_deterministic
 pub(crate) use notes::share_notes;
 pub use report::status;
 pub use serve::{bind, serve};
+pub(crate) use sharing::share_records;
 pub use signing::{LEVEL_S, Outlook, Signing};
+pub use today::KeyToday;
 pub use types::{
     AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports,
     NodeReport, ReloadResponse, Status, UnsignedRequest, WatermarkReport,
@@ -46,6 +50,7 @@ use crate::keys::Keyring;
 use crate::keys::delivery::Inbox;
 use crate::metrics::Metrics;
 use crate::problems::Problems;
+use crate::witness::Witness;
 
 /// The parts of a node that the admin socket needs.
 #[derive(Debug)]
@@ -62,6 +67,7 @@ pub struct Admin {
     pub metrics: Arc<Metrics>,
     /// What its parts report.
     pub problems: Problems,
+    pub(crate) witness: Witness,
     pub(crate) config: Config,
     pub(crate) notes: Mutex<notes::Notes>,
     invitation: Mutex<inviting::Open>,
@@ -80,6 +86,7 @@ impl Admin {
         let admin = Arc::new(Self {
             times: config.times.clone(),
             address: config.peers_address.clone(),
+            witness: Witness::default(),
             config: config.clone(),
             notes: Mutex::new(notes::Notes::load(&config.data_dir)),
             invitation: Mutex::new(inviting::Open::load(cluster.data_dir())),

@@ -12,6 +12,7 @@ use raft_store::state::NodeStatus;
 use tezos::PublicKeyHash;
 
 use super::signing::{Evidence, Outlook, Signing};
+use super::today::{KeyToday, Today};
 use super::types::{KeyPolicyReport, KeyReport, KeyReports, NodeReport, Status, UnsignedRequest};
 use super::{Admin, clocks};
 use crate::cluster::{Capabilities, OldNode, View, responds};
@@ -42,6 +43,7 @@ pub fn status(admin: &Admin) -> Status {
     unsigned.retain(|unsigned| unsigned.at.elapsed() < SHOWN);
     unsigned.sort_by_key(|unsigned| Reverse(unsigned.at));
     unsigned.truncate(SHOWN_MAX);
+    let not_watched = admin.not_watched(&view);
     let mut status = Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_id: view.cluster.map(hex::encode),
@@ -60,12 +62,45 @@ pub fn status(admin: &Admin) -> Status {
         unsigned: unsigned.into_iter().map(UnsignedRequest::from).collect(),
         settling: is_connecting(admin, &view) || is_reporting(admin, &view),
         bootstrap_on: bootstrap_on(admin, &view),
+        keys: today(admin, &view, not_watched.is_none()),
+        not_watched,
+        not_baking: None,
     };
     status
         .warnings
         .extend(admin.unbalanced(&view, &status.nodes));
+    status.warnings.extend(admin.without_heartbeat(&view));
     status.signing = signing(admin, &status, &recent);
+    status.not_baking = not_baking(&status);
     status
+}
+
+/// Reports what each key has done today.
+fn today(admin: &Admin, view: &View, is_watched: bool) -> Vec<KeyToday> {
+    let Some(replica) = admin.cluster.replica() else {
+        return Vec::new();
+    };
+    let records = admin.witness.records();
+    let today = Today {
+        state: &replica.state(),
+        records: &records,
+        now_s: clocks::leader_clock(view).as_secs(),
+        interval: admin.times.witness_interval,
+        is_watched,
+    };
+    today.keys()
+}
+
+/// Returns why the baker needs attention.
+fn not_baking(status: &Status) -> Option<String> {
+    if status.me.is_none() || status.stake_at_risk().is_some() || status.cannot_sign().is_some() {
+        return Some(status.signing.to_string());
+    }
+    let has_no_key = status.nodes.iter().all(|node| node.can_sign.is_empty());
+    if has_no_key || status.keys_without_signer() > 0 {
+        return Some(status.summary());
+    }
+    status.keys.iter().find_map(|key| key.problem.clone())
 }
 
 /// Reports every key that is enrolled or loaded.
@@ -225,7 +260,7 @@ fn signing(admin: &Admin, status: &Status, recent: &Recent) -> Signing {
         let next = "this node is in no cluster; `quorate status` prints the next step";
         return Signing::new(Outlook::Warning, "signs nothing yet", next);
     };
-    if let Some(problem) = status.cannot_sign() {
+    if let Some(problem) = status.stake_at_risk().or_else(|| status.cannot_sign()) {
         return problem;
     }
     let now_s = clocks::leader_clock(&admin.cluster.view().borrow()).as_secs();

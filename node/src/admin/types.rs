@@ -16,8 +16,8 @@ use tezos::{
     Round, Signature,
 };
 
-use super::Signing;
 use super::advice::duration;
+use super::{KeyToday, Signing};
 use crate::cluster::OldNode;
 use crate::metrics::Unsigned;
 
@@ -175,6 +175,15 @@ pub struct Status {
     /// The members of a new cluster that this node waits for. `quorate cluster bootstrap` must run on each.
     #[serde(default)]
     pub bootstrap_on: Vec<String>,
+    /// What each key has signed and missed today.
+    #[serde(default)]
+    pub keys: Vec<KeyToday>,
+    /// Why the leader would not see another signer.
+    #[serde(default)]
+    pub not_watched: Option<String>,
+    /// Why the baker needs attention. While there is a reason, heartbeats stop and `GET /baking` fails.
+    #[serde(default)]
+    pub not_baking: Option<String>,
 }
 
 /// The last request that was not signed for one reason, with one key.

@@ -24,6 +24,12 @@ pub(super) fn run(file: &Path, nodes: bool, json: bool) -> Result<(), ExitError>
     print_node(&status);
     if nodes {
         print_table(&status.nodes);
+        for key in &status.keys {
+            output::line(&format!("{}  {}", key.key, key.text));
+        }
+        if let Some(reason) = &status.not_watched {
+            output::line(&format!("nobody looks for another signer: {reason}"));
+        }
     }
     for warning in &status.warnings {
         output::line(&format!("warning: {warning}"));

@@ -130,6 +130,11 @@ impl Cluster {
         self.0.raft_node.get().map(|raft_node| &raft_node.replica)
     }
 
+    /// Returns the clock of this node, as the time since 1970.
+    pub fn now(&self) -> Duration {
+        (self.0.clock)()
+    }
+
     /// Returns the data directory.
     pub fn data_dir(&self) -> &DataDir {
         &self.0.data_dir

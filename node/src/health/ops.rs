@@ -31,6 +31,9 @@ pub(crate) trait Pages: Send + Sync {
     /// Returns the configuration of HAProxy, if this node has one.
     fn haproxy(&self) -> Option<String>;
 
+    /// Returns why the baker needs attention.
+    fn not_baking(&self) -> Option<String>;
+
     /// Notes who has asked whether this node is ready.
     fn checked_by(&self, client: IpAddr);
 }
@@ -68,6 +71,13 @@ impl Handler for Ops {
             "/haproxy.cfg" => match self.pages.haproxy() {
                 Some(text) => reply::text(StatusCode::OK, "text/plain; charset=utf-8", text),
                 None => reply::empty(StatusCode::NOT_FOUND),
+            },
+            "/baking" => match self.pages.not_baking() {
+                None => reply::json(StatusCode::OK, &json!({ "status": "ok" })),
+                Some(reason) => {
+                    let body = json!({ "status": "unavailable", "reason": reason });
+                    reply::json(StatusCode::SERVICE_UNAVAILABLE, &body)
+                }
             },
             "/livez" => health_response(self.monitor.is_alive(), &health, &[]),
             "/readyz" => {

@@ -384,5 +384,9 @@ impl Pages for NoPages {
         None
     }
 
+    fn not_baking(&self) -> Option<String> {
+        None
+    }
+
     fn checked_by(&self, _: std::net::IpAddr) {}
 }

@@ -78,7 +78,7 @@ impl OctezNode {
             let operations = self
                 .ask(&format!("/chains/main/blocks/{block}/operations/0"))
                 .await?;
-            if names_signer(&operations, &keys) {
+            if signed_by(&operations, &keys).is_some() {
                 // A block has the attestations of the one before.
                 return Ok(Level::new(block.saturating_sub(1)));
             }
@@ -87,15 +87,19 @@ impl OctezNode {
     }
 }
 
-/// Looks for a key in the metadata of single attestations, and in the committees of aggregated ones.
-fn names_signer(value: &Value, keys: &[Value]) -> bool {
+/// Returns the object that names one of these keys: the metadata of a single attestation, or a member of the
+/// committee of an aggregated one.
+pub(super) fn signed_by<'a>(value: &'a Value, keys: &[Value]) -> Option<&'a Value> {
     let mut signers = ["consensus_key", "consensus_pkh"]
         .into_iter()
         .filter_map(|name| value.get(name));
+    if signers.any(|signer| keys.contains(signer)) {
+        return Some(value);
+    }
     let fields = value
         .as_object()
         .into_iter()
         .flat_map(|object| object.values());
     let mut parts = fields.chain(value.as_array().into_iter().flatten());
-    signers.any(|signer| keys.contains(signer)) || parts.any(|part| names_signer(part, keys))
+    parts.find_map(|part| signed_by(part, keys))
 }

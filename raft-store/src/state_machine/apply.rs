@@ -8,8 +8,7 @@ use std::sync::RwLock;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{ApplyResponder, EntryResponder};
 
-use super::Applied;
-use super::rows;
+use super::{Applied, GRANTED_LEVELS_MAX, rows};
 use crate::audit::{AuditEvent, AuditedWatermark, Auditor};
 use crate::command::{Action, ApplyOutcome, FORMAT, OperatorCommand, Proposal};
 use crate::database::{Row, StateContent, StateRows};
@@ -82,7 +81,7 @@ impl Batch {
                     proposal.to_mut().at_s = later;
                 }
                 let outcome = rules::apply(&mut applied.state, &proposal);
-                applied.note_time(&proposal, &outcome);
+                applied.note_grant(&proposal, &outcome);
                 outcome
             }
             EntryPayload::Membership(membership) => {
@@ -140,13 +139,20 @@ impl Batch {
 }
 
 impl Applied {
-    /// Remembers when a high watermark was granted.
-    fn note_time(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
+    /// Remembers the time and the level of a grant.
+    fn note_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
         if let (Action::Advance(granted), ApplyOutcome::Granted { .. }) =
             (&proposal.action, outcome)
         {
             let watermark = (granted.key, granted.chain, granted.kind);
-            self.granted_at_s.insert(watermark, proposal.at_s);
+            let grants = self.grants.entry(watermark).or_default();
+            grants.at_s = proposal.at_s;
+            if grants.levels.back() != Some(&granted.level_round.level) {
+                grants.levels.push_back(granted.level_round.level);
+            }
+            if grants.levels.len() > GRANTED_LEVELS_MAX.into() {
+                grants.levels.pop_front();
+            }
         }
     }
 }

@@ -59,6 +59,7 @@ impl AuditSink for Notes {
             AuditEvent::Signed { .. }
             | AuditEvent::Released { .. }
             | AuditEvent::Proved { .. }
+            | AuditEvent::OtherSigner { .. }
             | AuditEvent::Refused { .. } => "a request".to_owned(),
         };
         self.0.lock().unwrap().push(format!("{node}: {line}"));

@@ -9,10 +9,10 @@ use super::reader::Reader;
 use super::{DecodeError, Header, Kind};
 use crate::{ChainId, Curve, LevelRound};
 
-const PREATTESTATION: u8 = 20;
+pub(super) const PREATTESTATION: u8 = 20;
 const ATTESTATION: u8 = 21;
 const ATTESTATION_WITH_DAL: u8 = 23;
-const BLS_PREATTESTATION: u8 = 40;
+pub(super) const BLS_PREATTESTATION: u8 = 40;
 const BLS_ATTESTATION: u8 = 41;
 
 /// Reads what follows the magic byte of a message of this `kind`.

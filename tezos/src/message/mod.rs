@@ -11,6 +11,7 @@ mod error;
 mod name;
 mod natural;
 mod operation;
+mod preattestation;
 mod reader;
 mod transaction;
 
@@ -18,6 +19,7 @@ pub use content::Content;
 pub use error::DecodeError;
 pub use name::{Ballot, OperationName};
 pub use operation::Operation;
+pub use preattestation::Preattestation;
 
 use crate::coded_enum::coded_enum;
 use crate::{ChainId, Curve, Digest, LevelRound};

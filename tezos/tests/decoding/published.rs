@@ -1,8 +1,10 @@
 //! Tests that every published message of the known protocols is decoded, or refused for the right
 //! reason.
 
-use tezos::message::{DecodeError, SignableMessage};
-use tezos::{ChainId, Curve, OperationName, PublicKeyHash};
+use std::collections::BTreeSet;
+
+use tezos::message::{DecodeError, Preattestation, SignableMessage};
+use tezos::{ChainId, Curve, Kind, OperationName, PublicKeyHash};
 
 use crate::vectors::{self, bytes, number, text};
 
@@ -19,7 +21,7 @@ fn every_published_consensus_message_is_decoded() {
     let parsed = vectors::octez("sign")
         .into_iter()
         .filter(|entry| !entry["parsed"].is_null());
-    let mut seen = 0;
+    let (mut seen, mut rebuilt) = (0, BTreeSet::new());
     for mut entry in vectors::octez("parse").into_iter().chain(parsed) {
         if !entry["parsed"].is_null() {
             entry["expect"] = entry["parsed"].clone();
@@ -52,9 +54,22 @@ fn every_published_consensus_message_is_decoded() {
             assert_eq!(consensus.level_round().round.get(), number(expect, "round"));
             assert_eq!(consensus.bls_mode(), tag >= 40);
             seen += 1;
+            if consensus.kind() == Kind::Preattestation {
+                let fields = Preattestation {
+                    branch: text(expect, "branch"),
+                    slot: expect["slot"]
+                        .as_u64()
+                        .map_or(9, |slot| slot.try_into().unwrap()),
+                    level_round: consensus.level_round(),
+                    payload_hash: text(expect, "payload_hash"),
+                };
+                assert_eq!(fields.message(*curve, consensus.chain()), Some(consensus));
+                rebuilt.insert(tag);
+            }
         }
     }
     assert!(seen >= 21 + 3 * 10, "{seen}");
+    assert_eq!(rebuilt, [20, 40].into());
 }
 
 /// The expected result for an operation of protocol 025 after the magic byte 0x03.

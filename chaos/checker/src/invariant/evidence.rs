@@ -258,6 +258,7 @@ fn nodes_of(event: &Event) -> Vec<u64> {
         | Event::Released { node, .. }
         | Event::Refused { node, .. }
         | Event::Proved { node, .. }
+        | Event::OtherSigner { node, .. }
         | Event::State { node, .. } => vec![*node],
         Event::Vote {
             node, candidate, ..

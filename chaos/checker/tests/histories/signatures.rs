@@ -159,3 +159,22 @@ fn each_kind_has_its_own_watermark() {
     let result = world.end();
     accepted(&result);
 }
+
+#[test]
+fn a_finding_of_an_own_signature_is_a_violation_r24() {
+    for (level, is_own) in [(5, true), (6, false)] {
+        let mut world = World::new();
+        world.sign(&Message::preattestation(5, 1));
+        let key = world.baker.enrolled(0, Vec::new()).key;
+        let bytes = Message::preattestation(level, 1).digits();
+        world.say(Event::OtherSigner {
+            node: 2,
+            key,
+            bytes,
+        });
+        match is_own {
+            true => rejected(&world.end(), Invariant::I21, "the cluster released it"),
+            false => accepted(&world.end()),
+        }
+    }
+}

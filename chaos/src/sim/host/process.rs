@@ -11,6 +11,7 @@ use node::keys::Keyring;
 use node::metrics::Metrics;
 use node::run::{Drain, watch_capabilities};
 use node::sign::SignPath;
+use node::witness::Witness;
 use raft_store::audit::AuditSink;
 use raft_store::hello::Power;
 use raft_store::runtime;
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 use super::{Host, Membership, Running};
 use crate::sim::dice::{Dice, RngStream};
 use crate::sim::fault_point::ProcessRun;
+use crate::sim::mempool::{self, SimMempool};
 use crate::sim::recorder::HistoryRecorder;
 use crate::sim::transport::SimTransport;
 
@@ -124,4 +126,13 @@ pub(super) async fn sign(running: Running, keyring: Arc<Keyring>) {
     stop.wait_for(|stop| *stop).await.ok();
     in_progress.wait_for(|count| *count == 0).await.ok();
     drain.set_in_progress(false);
+}
+
+/// Looks for another signer, as `quorate node` does with an octez-node.
+pub(super) async fn watch(cluster: Cluster, mempool: SimMempool) {
+    let times = Times {
+        witness_interval: mempool::INTERVAL,
+        ..Times::default()
+    };
+    Witness::default().watch(cluster, mempool, times).await;
 }

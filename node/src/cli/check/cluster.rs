@@ -127,9 +127,13 @@ fn signing(findings: &mut Findings, status: &Status, keys: &[&ExportedKey]) {
         None => waits.then(|| signing.to_string()),
     };
     let is_fine = waits || last.is_some() && !signing.title.contains("not with every key");
+    let cost = match status.stake_at_risk() {
+        Some(_) => Cost::Stake,
+        None => Cost::RewardsNow,
+    };
     findings.add(
         "no key is left without signatures",
-        Cost::RewardsNow,
+        cost,
         (!is_fine).then(|| signing.to_string()),
     );
     let refused = status.unsigned.iter().filter(|request| {

@@ -11,11 +11,13 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::super::args::Policy;
 use super::super::{output, with_node};
+use super::silence::Silence;
 use super::{check, old_signer};
-use crate::admin::KeyPolicyReport;
+use crate::admin::{KeyPolicyReport, KeyReports};
 use crate::cluster::{OutstandingGrants, OutstandingReason};
 use crate::exit::{Exit, ExitError};
 use crate::keys_file::{describe, warnings};
+use crate::octez_node::OctezNode;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::cli) struct KeyArgs {
@@ -38,6 +40,15 @@ pub(in crate::cli) struct Edit {
     args: KeyArgs,
     #[command(flatten)]
     policy: Policy,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Enable {
+    #[command(flatten)]
+    args: KeyArgs,
+    /// RPC address of an octez-node, for the current level. Default: `octez_node` of the configuration
+    #[arg(long, value_name = "[CHAIN=]URL")]
+    head: Option<OctezNode>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -150,6 +161,56 @@ impl Raise {
     }
 }
 
+impl Enable {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let Self { args, head } = self;
+        let key = args.key;
+        with_node(file, async |node| {
+            let reports = node.keys().await?;
+            let enrolled = args.enrolled(&reports)?;
+            let mut generation = args.generation.unwrap_or(enrolled.generation);
+            old_signer::check_off(&[], &[key], &reports).await?;
+            let enable = OperatorCommand::Enable { key, generation };
+            let question = format!("Sign with {key} again? No other signer may use this key.");
+            output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes)?;
+            // After the question, because it may have been open for long.
+            let silence = match enrolled.enabled {
+                true => None,
+                false => Silence::find((file, &node), head.as_ref(), &[key]).await?,
+            };
+            if let Some(silence) = silence {
+                let chains = silence.chains(enrolled, &enrolled.chains, true);
+                let text = silence.describe(key, &chains);
+                if chains != enrolled.chains {
+                    let edit = Box::new(KeyEdit {
+                        chains: Some(chains),
+                        ..KeyEdit::default()
+                    });
+                    node.propose(OperatorCommand::Edit {
+                        key,
+                        generation,
+                        edit,
+                    })
+                    .await?;
+                    generation = generation.saturating_add(1);
+                }
+                output::note(&text);
+            }
+            let enable = OperatorCommand::Enable { key, generation };
+            let (committed, outstanding) = (node.propose(enable).await?, None);
+            if args.json {
+                return output::json(&ChangeOutput {
+                    committed,
+                    outstanding,
+                });
+            }
+            output::line("done");
+            check::print_missing(&node, &[key]).await;
+            Ok(())
+        })
+    }
+}
+
 impl KeyArgs {
     pub(super) fn disable(self, file: &Path) -> Result<(), ExitError> {
         let key = self.key;
@@ -160,13 +221,12 @@ impl KeyArgs {
         })
     }
 
-    pub(super) fn enable(self, file: &Path) -> Result<(), ExitError> {
+    /// Returns the policy of the key.
+    fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport, ExitError> {
         let key = self.key;
-        let question = format!("Sign with {key} again? No other signer may use this key.");
-        self.run(file, &question, |_, generation| OperatorCommand::Enable {
-            key,
-            generation,
-        })
+        let missing =
+            || ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"));
+        reports.enrolled(key).ok_or_else(missing)
     }
 
     /// Asks the operator, commits the command, and prints the result.
@@ -176,17 +236,10 @@ impl KeyArgs {
         question: &str,
         command: impl FnOnce(&KeyPolicyReport, u64) -> OperatorCommand,
     ) -> Result<(), ExitError> {
-        let key = self.key;
         with_node(file, async |node| {
             let reports = node.keys().await?;
-            let enrolled = reports.enrolled(key).ok_or_else(|| {
-                ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"))
-            })?;
+            let enrolled = self.enrolled(&reports)?;
             let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
-            let enables = matches!(command, OperatorCommand::Enable { .. });
-            if enables {
-                old_signer::check_off(&[], &[key], &reports).await?;
-            }
             output::confirm_despite(&warnings::of(&reports, [&command]), question, self.yes)?;
             // Earlier grants must not be signed after these commands.
             let waits = matches!(
@@ -207,9 +260,6 @@ impl KeyArgs {
                 }
                 Some(outstanding) => report(outstanding),
                 None => output::line("done"),
-            }
-            if enables {
-                check::print_missing(&node, &[key]).await;
             }
             Ok(())
         })

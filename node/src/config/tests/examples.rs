@@ -43,6 +43,7 @@ fn shows_the_defaults(file: &Path, text: &str) {
             "name",
             "baker",
             "octez_node",
+            "heartbeat_url",
             "certificate",
             "key =",
             "dir",

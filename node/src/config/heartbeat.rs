@@ -1,0 +1,45 @@
+//! The setting `heartbeat_url`.
+
+use std::fmt;
+
+use reqwest::Url;
+use serde::Deserialize;
+
+/// The URL that the leader requests while all is well. Its path is a secret, so texts show only its host.
+#[derive(Clone, Deserialize, Eq, PartialEq)]
+#[serde(try_from = "String")]
+pub struct HeartbeatUrl(Url);
+
+impl HeartbeatUrl {
+    /// Returns the whole URL.
+    pub(crate) const fn secret(&self) -> &Url {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for HeartbeatUrl {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let text = tezos::typed::trim(&text);
+        // A space in the middle is from a copied command, such as `curl URL`, or from a comment.
+        let url = Url::parse(text).ok().filter(|url| {
+            matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace)
+        });
+        url.map(Self).ok_or(
+            "this is not one URL with http:// or https://; copy the ping or push URL of your service",
+        )
+    }
+}
+
+impl fmt::Display for HeartbeatUrl {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0.origin().ascii_serialization())
+    }
+}
+
+impl fmt::Debug for HeartbeatUrl {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "HeartbeatUrl({self})")
+    }
+}

@@ -1,0 +1,89 @@
+//! What was due and missed. By default, an octez-node tells other machines all of this except the rights.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use tezos::{Level, PublicKeyHash};
+
+use super::OctezNode;
+use super::baker::signed_by;
+use crate::exit::ExitError;
+
+const HEAD: &str = "/chains/main/blocks/head";
+
+/// The head, and its place in the cycle.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct Position {
+    pub(crate) level: Level,
+    pub(crate) cycle: u32,
+    /// The number of levels in this cycle before the head.
+    pub(crate) cycle_position: u32,
+}
+
+#[derive(Deserialize)]
+struct Participation {
+    missed_levels: u32,
+}
+
+#[derive(Deserialize)]
+struct Right {
+    level: Level,
+}
+
+#[derive(Deserialize)]
+struct Metadata {
+    /// The key that signed the block. After round 0, the payload may be of another baker.
+    baker_consensus_key: PublicKeyHash,
+}
+
+impl OctezNode {
+    /// Returns the position of the head.
+    pub(crate) async fn position(&self) -> Result<Position, ExitError> {
+        self.ask(&format!("{HEAD}/helpers/current_level")).await
+    }
+
+    /// Returns at how many levels of this cycle a delegate has missed its attestation.
+    pub(crate) async fn missed_levels(&self, delegate: PublicKeyHash) -> Result<u32, ExitError> {
+        let path = format!("{HEAD}/context/delegates/{delegate}/participation");
+        Ok(self.ask::<Participation>(&path).await?.missed_levels)
+    }
+
+    /// Returns the number of denunciations for which a delegate will be slashed.
+    pub(crate) async fn denunciations(&self, delegate: PublicKeyHash) -> Result<u32, ExitError> {
+        let path = format!("{HEAD}/context/delegates/{delegate}/denunciations");
+        let all: Vec<IgnoredAny> = self.ask(&path).await?;
+        Ok(u32::try_from(all.len()).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the levels of a cycle at which a key is the first to make the block.
+    pub(crate) async fn baking_rights(
+        &self,
+        key: PublicKeyHash,
+        cycle: u32,
+    ) -> Result<BTreeSet<Level>, ExitError> {
+        let query = format!("consensus_key={key}&cycle={cycle}&max_round=0");
+        let path = format!("{HEAD}/helpers/baking_rights?{query}");
+        let rights: Vec<Right> = self.ask(&path).await?;
+        Ok(rights.iter().map(|right| right.level).collect())
+    }
+
+    /// Returns the key that has signed the block at a level.
+    pub(crate) async fn baker_of(&self, level: Level) -> Result<PublicKeyHash, ExitError> {
+        let path = format!("/chains/main/blocks/{level}/metadata");
+        Ok(self.ask::<Metadata>(&path).await?.baker_consensus_key)
+    }
+
+    /// Returns the delegate of a consensus key, if this block has an attestation of it.
+    pub(crate) async fn delegate_of(
+        &self,
+        key: PublicKeyHash,
+        block: Level,
+    ) -> Result<Option<PublicKeyHash>, ExitError> {
+        let path = format!("/chains/main/blocks/{block}/operations/0");
+        let operations: Value = self.ask(&path).await?;
+        let signer = signed_by(&operations, &[key.to_string().into()]);
+        Ok(signer.and_then(|signer| signer.get("delegate")?.as_str()?.parse().ok()))
+    }
+}

@@ -1,0 +1,114 @@
+//! Watches the chain: looks for another signer with the same key, and counts what was signed and missed.
+//!
+//! Only the leader asks the octez-node. Its records reach the other nodes in the hellos, so every
+//! node shows them, and the next leader continues with them.
+//!
+//! **Invariant:** nothing here allows a signature. The only change of the agreed state is to disable a key,
+//! and that needs a signature of this key which the cluster has not made (`witness/rule.rs`).
+
+mod counting;
+mod metrics;
+mod rule;
+mod tally;
+mod watching;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raft_store::state::{EnrolledKey, State};
+use serde::{Deserialize, Serialize};
+use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
+
+pub(crate) use tally::Tally;
+pub use watching::Mempool;
+
+/// The number of `times.witness_interval` in a minute, at its default.
+pub(crate) const MINUTE: u32 = 12;
+
+/// What this node knows from the chain. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Witness(Arc<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    records: Mutex<Records>,
+    /// Why this node, as the leader, would not see another signer.
+    blind: Mutex<Option<String>>,
+    missed: metrics::Missed,
+}
+
+/// The records that nodes exchange.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Records {
+    pub(crate) findings: BTreeMap<PublicKeyHash, Finding>,
+    pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
+}
+
+/// A preattestation that another signer has signed. Anyone can verify it with the public key.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Finding {
+    /// Its chain.
+    pub chain: ChainId,
+    /// Its level.
+    pub level: Level,
+    /// Its round.
+    pub round: Round,
+    /// The signed bytes, in hexadecimal.
+    pub bytes: String,
+    /// Their signature.
+    pub signature: Signature,
+    /// When it was found, in seconds since 1970.
+    pub at_s: u64,
+    /// The generation that the key has after it was disabled for this.
+    pub generation: u64,
+}
+
+impl Witness {
+    /// Returns a copy of the records.
+    pub(crate) fn records(&self) -> Records {
+        self.0.records.lock().clone()
+    }
+
+    /// Takes over what is newer in these records, and forgets the findings that an operator has handled.
+    pub(crate) fn merge(&self, other: Records, state: &State) {
+        let mut own = self.0.records.lock();
+        for (key, finding) in other.findings {
+            let known = own.findings.get(&key);
+            if known.is_none_or(|known| known.generation < finding.generation) {
+                own.findings.insert(key, finding);
+            }
+        }
+        for (key, tally) in other.tallies {
+            let known = own.tallies.get(&key);
+            if known.is_none_or(|known| known.version < tally.version) {
+                own.tallies.insert(key, tally);
+            }
+        }
+        // A node that is behind may not know the key yet.
+        own.findings.retain(|hash, finding| {
+            let key = state.keys.get(hash);
+            key.is_none_or(|key| key.generation <= finding.generation)
+        });
+    }
+
+    /// Returns why this node, as the leader, would not see another signer.
+    pub(crate) fn blind(&self) -> Option<String> {
+        self.0.blind.lock().clone()
+    }
+}
+
+impl Records {
+    /// Returns the number of pending denunciations for the baker of a key. They are not requested for a disabled one.
+    pub(crate) fn denunciations(&self, hash: PublicKeyHash, key: &EnrolledKey) -> u32 {
+        let tally = self.tallies.get(&hash).filter(|_| key.enabled);
+        tally.map_or(0, |tally| tally.denunciations)
+    }
+
+    /// Returns the finding that has disabled a key. The next command about the key ends it.
+    pub(crate) fn finding(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<&Finding> {
+        let finding = self.findings.get(&hash);
+        finding.filter(|finding| !key.enabled && finding.generation == key.generation)
+    }
+}

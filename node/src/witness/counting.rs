@@ -1,0 +1,254 @@
+//! Counts what each key has signed, and asks the chain once a minute what was due and missed.
+//!
+//! A request that fails leaves its figure unknown, and the others continue.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raft_store::state::{EnrolledKey, KeyRole};
+use raft_store::state_machine::StateRef;
+use tezos::{ChainId, Kind, Level, PublicKeyHash};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::tally::{Day, Tally};
+use super::{MINUTE, Witness};
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::octez_node::OctezNode;
+use crate::octez_node::delegate::Position;
+
+/// A block is final when the chain has this number of blocks after it.
+const FINAL: u32 = 2;
+
+/// The maximum number of blocks that are looked up for one key in a minute.
+const BLOCKS_MAX: usize = 20;
+
+/// How many minutes to wait before a large or refused request is repeated.
+const RETRY_MINUTES: u32 = 60;
+
+/// What the agreed state says about a key.
+struct Signed {
+    hash: PublicKeyHash,
+    /// Whether it is enabled and makes blocks and attestations for a delegate.
+    bakes: bool,
+    first_level: Option<Level>,
+    /// The last levels that it has signed.
+    attestations: Vec<Level>,
+    blocks: Vec<Level>,
+}
+
+/// The answers that a leader keeps for one key and cycle.
+#[derive(Default)]
+struct Answers {
+    cycle: u32,
+    has_delegate: bool,
+    /// The levels at which the key should make a block.
+    due: Option<BTreeSet<Level>>,
+    /// The minutes until a block may be searched for the delegate, and until the rights are requested again.
+    block_in: u32,
+    rights_in: u32,
+}
+
+/// The questions of one minute.
+struct Poll<'a> {
+    node: &'a OctezNode,
+    baker: Option<PublicKeyHash>,
+    position: Position,
+    now_s: u64,
+}
+
+impl Witness {
+    /// Updates the tallies while this node leads. Runs until it is aborted.
+    pub(crate) async fn count(self, cluster: Cluster, config: Config) {
+        let (started_s, node) = (cluster.now().as_secs(), config.octez_node.as_ref());
+        let minute = config.times.witness_interval.saturating_mul(MINUTE);
+        let mut answers = BTreeMap::<PublicKeyHash, Answers>::new();
+        let mut polled: Option<Instant> = None;
+        let mut tick = interval(config.times.witness_interval.min(COUNT_INTERVAL));
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            let is_leader = cluster.view().borrow().is_leader;
+            let Some(replica) = cluster.replica().filter(|_| is_leader) else {
+                continue;
+            };
+            let hashes: Vec<_> = replica.state().keys.keys().copied().collect();
+            let is_due = polled.is_none_or(|at| at.elapsed() >= minute)
+                || hashes.iter().any(|hash| !answers.contains_key(hash));
+            let mut poll = None;
+            if let Some(node) = node.filter(|_| is_due && !hashes.is_empty()) {
+                polled = Some(Instant::now());
+                poll = node.position().await.ok().map(|position| Poll {
+                    node,
+                    baker: config.baker,
+                    position,
+                    now_s: cluster.now().as_secs(),
+                });
+            }
+            for hash in hashes {
+                let answers = answers.entry(hash).or_default();
+                let now_s = cluster.now().as_secs();
+                let found = self.tally(hash, &replica.state(), node, (started_s, now_s));
+                let Some((before, signed)) = found else {
+                    continue;
+                };
+                let mut tally = before.clone();
+                tally.set_time(now_s);
+                if let Some(poll) = poll.as_ref().filter(|it| it.node.chain() == tally.chain) {
+                    let missed = poll.update(&mut tally, &signed, answers).await;
+                    self.0.missed.count(hash, missed);
+                }
+                tally.attestations.add(&signed.attestations);
+                if node.is_none() || matches!(tally.day, Day::Date(_)) {
+                    tally.blocks.add(&signed.blocks);
+                }
+                if tally != before || tally.version == 0 {
+                    tally.version = tally.version.saturating_add(1);
+                    let tallies = &mut self.0.records.lock().tallies;
+                    if tallies
+                        .get(&hash)
+                        .is_none_or(|now| now.version <= tally.version)
+                    {
+                        tallies.insert(hash, tally);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the tally of a key, or a new one, and what the key has signed.
+    fn tally(
+        &self,
+        hash: PublicKeyHash,
+        state: &StateRef<'_>,
+        node: Option<&OctezNode>,
+        (started_s, now_s): (u64, u64),
+    ) -> Option<(Tally, Signed)> {
+        let key = state.keys.get(&hash)?;
+        let chain = chain_of(key, node)?;
+        let signed = Signed {
+            hash,
+            bakes: key.enabled && key.role != KeyRole::Companion,
+            first_level: key.chains.first_level(chain),
+            attestations: state.granted_levels(hash, chain, Kind::Attestation),
+            blocks: state.granted_levels(hash, chain, Kind::Block),
+        };
+        let known = self.0.records.lock().tallies.get(&hash).cloned();
+        let version = known.as_ref().map_or(0, |known| known.version);
+        let tally = known.filter(|known| known.chain == chain);
+        let tally = tally.unwrap_or_else(|| {
+            let mut watermarks = key.watermarks.values();
+            let has_signed = watermarks.any(|watermark| watermark.granted().0.is_some());
+            let is_partial = has_signed && key.chains_at_s < started_s;
+            Tally {
+                version,
+                ..Tally::new(chain, now_s, is_partial)
+            }
+        });
+        Some((tally, signed))
+    }
+}
+
+/// How often the signatures are counted. That needs no request.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the chain to count on: that of the octez-node, or else the one on which the key signed last.
+fn chain_of(key: &EnrolledKey, node: Option<&OctezNode>) -> Option<ChainId> {
+    let own = node.map(OctezNode::chain);
+    let own = own.filter(|chain| key.chains.first_level(*chain).is_some());
+    let watermarks = key.watermarks.iter();
+    let last = watermarks.max_by_key(|(_, watermark)| watermark.raised_at_s);
+    own.or_else(|| last.map(|((chain, _), _)| *chain))
+}
+
+impl Poll<'_> {
+    /// Updates a tally from the chain. Returns the number of newly missed attestations that need an alert.
+    async fn update(&self, tally: &mut Tally, signed: &Signed, answers: &mut Answers) -> u32 {
+        let Position {
+            level,
+            cycle,
+            cycle_position,
+        } = self.position;
+        // The silent levels of a new key are missed on purpose, and the chain counts them a moment later.
+        let was_silent = tally.head.zip(signed.first_level);
+        let was_silent =
+            was_silent.is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINAL));
+        tally.head = Some(level);
+        tally.set_cycle(cycle, level.get().saturating_sub(cycle_position));
+        if !signed.bakes {
+            // The figure would get older and older.
+            tally.missed = None;
+            return 0;
+        }
+        if answers.cycle != cycle {
+            *answers = Answers {
+                cycle,
+                ..Answers::default()
+            };
+        }
+        answers.block_in = answers.block_in.saturating_sub(1);
+        answers.rights_in = answers.rights_in.saturating_sub(1);
+        if !answers.has_delegate
+            && let Some(delegate) = self.delegate(signed, answers).await
+        {
+            (tally.delegate, answers.has_delegate) = (Some(delegate), true);
+        }
+        self.count_blocks(tally, signed, answers).await;
+        let Some(delegate) = tally.delegate else {
+            return 0;
+        };
+        if let Ok(count) = self.node.denunciations(delegate).await {
+            tally.denunciations = count;
+        }
+        let missed = self.node.missed_levels(delegate).await;
+        let new = missed.map_or(0, |levels| tally.set_missed(levels, self.now_s));
+        if was_silent { 0 } else { new }
+    }
+
+    /// Finds the baker that a key signs for: the one in `node.toml`, the key itself, or the one that a block names.
+    async fn delegate(&self, signed: &Signed, answers: &mut Answers) -> Option<PublicKeyHash> {
+        if let Some(baker) = self.baker
+            && let Ok(keys) = self.node.keys_of(baker).await
+            && keys.iter().any(|key| key.hash == signed.hash)
+        {
+            return Some(baker);
+        }
+        if self.node.missed_levels(signed.hash).await.is_ok() {
+            return Some(signed.hash);
+        }
+        // A block has the attestations of the one before.
+        let blocks = signed.attestations.iter().filter_map(|level| level.next());
+        let block = blocks.filter(|block| *block <= self.position.level).max();
+        let block = block.filter(|_| answers.block_in == 0)?;
+        answers.block_in = RETRY_MINUTES;
+        self.node.delegate_of(signed.hash, block).await.ok()?
+    }
+
+    /// Looks up the final blocks that were due or signed.
+    async fn count_blocks(&self, tally: &mut Tally, signed: &Signed, answers: &mut Answers) {
+        if answers.due.is_none() && answers.rights_in == 0 {
+            let rights = self.node.baking_rights(signed.hash, answers.cycle).await;
+            (answers.due, answers.rights_in) = (rights.ok(), RETRY_MINUTES);
+        }
+        if answers.due.is_some() {
+            tally.blocks_missed.get_or_insert(0);
+        }
+        let due = answers.due.iter().flatten();
+        let levels: BTreeSet<Level> = due.chain(&signed.blocks).copied().collect();
+        let new = tally.blocks.next..=self.position.level.get().saturating_sub(FINAL);
+        let levels = levels
+            .into_iter()
+            .filter(|level| new.contains(&level.get()));
+        for level in levels.take(BLOCKS_MAX) {
+            let Ok(baker) = self.node.baker_of(level).await else {
+                // The octez-node may never have this block again.
+                return tally.blocks.pass(level, signed.blocks.contains(&level));
+            };
+            tally.blocks.pass(level, baker == signed.hash);
+            let was_due = answers.due.as_ref().is_some_and(|due| due.contains(&level));
+            if was_due && baker != signed.hash {
+                tally.blocks_missed = tally.blocks_missed.map(|count| count.saturating_add(1));
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+use raft_store::command::Edit;
+use raft_store::state::{Chains, WatermarkState};
+use tezos::message::SignableMessage;
+use tezos::{Curve, LevelRound, Round, SecretKey, Signature};
+
+use super::*;
+use crate::admin::KeyPolicyReport;
+use crate::dev::message::consensus;
+use crate::keys_file::enrollment;
+
+const CHAIN: ChainId = ChainId::MAINNET;
+const CURVES: [Curve; 4] = [
+    Curve::Ed25519,
+    Curve::Secp256k1,
+    Curve::P256,
+    Curve::Bls12_381,
+];
+
+/// A key that was enrolled with `--head` at level 100.
+struct Baker {
+    secret: SecretKey,
+    key: EnrolledKey,
+}
+
+fn level(level: u32) -> Level {
+    Level::new(level).unwrap()
+}
+
+impl Baker {
+    fn new(curve: Curve) -> Self {
+        let secret = SecretKey::generate(curve).unwrap();
+        let (public, chains) = (secret.public_key(), [(CHAIN, level(130))].into());
+        let enrollment = enrollment(public.clone(), Chains::Listed(chains), Edit::default());
+        let key = KeyPolicyReport::from(&enrollment).to_key(public.clone());
+        Self { secret, key }
+    }
+
+    fn signs_on(&self, chain: ChainId, at: u32, round: u32, content: u64) -> Pending {
+        let curve = self.key.public_key.curve();
+        let at = LevelRound::new(level(at), Round::new(round).unwrap());
+        let bytes = consensus(curve, Kind::Preattestation, chain, at, content);
+        let signature = self.secret.sign(&bytes);
+        let Ok(SignableMessage::Consensus(message)) = SignableMessage::decode(curve, bytes) else {
+            panic!("no preattestation")
+        };
+        Pending { message, signature }
+    }
+
+    fn signs(&self, at: u32, round: u32, content: u64) -> Pending {
+        self.signs_on(CHAIN, at, round, content)
+    }
+
+    fn set_watermark(&mut self, at: &Pending, state: WatermarkState) {
+        let watermark = HighWatermark {
+            level_round: at.message.level_round(),
+            state,
+            raised_at_s: 0,
+        };
+        let place = (CHAIN, Kind::Preattestation);
+        self.key.watermarks.insert(place, watermark);
+    }
+
+    fn grant(&mut self, pending: &Pending) {
+        let (digest, signature) = (pending.message.digest(), None);
+        self.set_watermark(pending, WatermarkState::Granted { digest, signature });
+    }
+
+    fn is_proved_by(&self, head: u32, pending: Pending) -> bool {
+        of_another_signer(&self.key, level(head), &[pending]).is_some()
+    }
+}
+
+#[test]
+fn a_signature_in_the_silent_levels_is_a_proof_r24() {
+    for baker in CURVES.map(Baker::new) {
+        assert!(baker.is_proved_by(100, baker.signs(103, 0, 0)));
+        assert!(baker.is_proved_by(100, baker.signs(200, 0, 0)));
+    }
+}
+
+#[test]
+fn the_last_signatures_of_the_old_signer_prove_nothing_r24() {
+    let mut baker = Baker::new(Curve::Ed25519);
+    assert!(!baker.is_proved_by(110, baker.signs(112, 0, 0)));
+    // The octez-node lies about its head.
+    assert!(!baker.is_proved_by(10, baker.signs(102, 0, 0)));
+    let imported = baker.signs(129, 1, 0);
+    baker.set_watermark(&imported, WatermarkState::Closed);
+    assert!(!baker.is_proved_by(10, imported));
+    assert!(baker.is_proved_by(10, baker.signs(129, 2, 0)));
+}
+
+#[test]
+fn only_what_the_cluster_cannot_have_granted_is_a_proof_r24() {
+    for mut baker in CURVES.map(Baker::new) {
+        let own = baker.signs(200, 1, 0);
+        baker.grant(&own);
+        assert!(is_last_granted(&baker.key, &own.message));
+        for (at, round, content, is_proof) in [
+            (200, 1, 0, false),
+            (200, 0, 1, false),
+            (199, 2, 1, false),
+            (200, 1, 1, true),
+            (200, 2, 0, true),
+            (201, 0, 0, true),
+        ] {
+            let pending = baker.signs(at, round, content);
+            let is_own = is_last_granted(&baker.key, &pending.message);
+            assert_eq!(is_own, (at, round, content) == (200, 1, 0));
+            let found = baker.is_proved_by(150, pending);
+            assert_eq!(found, is_proof, "{at} {round} {content}");
+        }
+    }
+}
+
+#[test]
+fn an_invented_preattestation_proves_nothing_r24() {
+    for curve in CURVES {
+        let (baker, stranger) = (Baker::new(curve), Baker::new(curve));
+        let later = baker.signs(201, 0, 0);
+        let with = |other: Pending| Pending {
+            message: later.message.clone(),
+            signature: other.signature,
+        };
+        let other_chain = baker.signs_on(ChainId(*b"test"), 201, 0, 0);
+        for invented in [
+            stranger.signs(201, 0, 0),
+            with(baker.signs(100, 0, 0)),
+            with(other_chain.clone()),
+            other_chain,
+        ] {
+            let both = [invented.clone(), later.clone()];
+            assert!(!baker.is_proved_by(150, invented));
+            let found = of_another_signer(&baker.key, level(150), &both).unwrap();
+            assert_eq!(found.signature, later.signature);
+        }
+    }
+}
+
+#[test]
+fn a_tz3_signature_with_a_high_s_is_a_proof_r24() {
+    let baker = Baker::new(Curve::P256);
+    let mut pending = baker.signs(110, 0, 0);
+    let low = p256::ecdsa::Signature::from_slice(pending.signature.as_raw()).unwrap();
+    let high = p256::ecdsa::Signature::from_scalars(*low.r(), -*low.s()).unwrap();
+    pending.signature = Signature::from_raw(Curve::P256, &high.to_bytes()).unwrap();
+    assert!(baker.is_proved_by(100, pending));
+}

@@ -1,0 +1,177 @@
+//! What one key has signed and missed today. These functions are pure.
+
+use raft_store::state_machine::GRANTED_LEVELS_MAX;
+use serde::{Deserialize, Serialize};
+use tezos::{ChainId, Level, PublicKeyHash};
+
+/// The counts of one key on one chain. It says up to which level it has counted, so the next leader can
+/// continue with any copy.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Tally {
+    /// Rises with each change. Of two copies, the higher one counts.
+    pub(super) version: u64,
+    pub(crate) chain: ChainId,
+    pub(super) day: Day,
+    /// Whether earlier counts of this day were lost, because all nodes were off.
+    pub(crate) is_partial: bool,
+    pub(crate) attestations: Count,
+    /// The blocks in the chain. Without an octez-node, those that were signed.
+    pub(crate) blocks: Count,
+    /// The blocks that were due and are not in the chain, if the octez-node lists the rights.
+    pub(crate) blocks_missed: Option<u32>,
+    /// The baker that this key signs for.
+    pub(crate) delegate: Option<PublicKeyHash>,
+    /// The head of the chain when it was last asked.
+    pub(crate) head: Option<Level>,
+    /// The last answer about the delegate.
+    pub(crate) missed: Option<Missed>,
+    /// The number of its pending denunciations.
+    pub(crate) denunciations: u32,
+    /// The delegate has missed an attestation after this time, in seconds since 1970.
+    pub(crate) missed_after_s: u64,
+}
+
+/// The time that the counts are for. The chain counts by cycles, which take a day on Mainnet.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Day {
+    Cycle(u32),
+    /// Days since 1970, while no octez-node has answered.
+    Date(u64),
+}
+
+/// A number of levels.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Count {
+    pub(crate) count: u32,
+    /// The first level that is not counted yet.
+    pub(super) next: u32,
+}
+
+/// The attestations that the chain counts as missed in this cycle.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Missed {
+    pub(crate) levels: u32,
+    /// When the octez-node said so, in seconds since 1970.
+    pub(crate) at_s: u64,
+}
+
+const DAY_S: u64 = 86_400;
+
+impl Count {
+    /// Counts those of these rising levels that are new.
+    pub(super) fn add(&mut self, levels: &[Level]) {
+        levels.iter().for_each(|level| self.pass(*level, true));
+    }
+
+    /// Moves past a level, unless that is done, and counts it or not.
+    pub(super) fn pass(&mut self, level: Level, counts: bool) {
+        if level.get() >= self.next {
+            self.count = self.count.saturating_add(counts.into());
+            self.next = level.get().saturating_add(1);
+        }
+    }
+}
+
+impl Tally {
+    pub(super) fn new(chain: ChainId, now_s: u64, is_partial: bool) -> Self {
+        Self {
+            version: 0,
+            chain,
+            day: Day::Date(now_s / DAY_S),
+            is_partial,
+            attestations: Count::default(),
+            blocks: Count::default(),
+            blocks_missed: None,
+            delegate: None,
+            head: None,
+            missed: None,
+            denunciations: 0,
+            missed_after_s: 0,
+        }
+    }
+
+    /// Starts again at midnight UTC, unless the cycles are known.
+    pub(super) fn set_time(&mut self, now_s: u64) {
+        let today = now_s / DAY_S;
+        if matches!(self.day, Day::Date(day) if day < today) {
+            (self.day, self.is_partial) = (Day::Date(today), false);
+            (self.attestations.count, self.blocks.count) = (0, 0);
+        }
+    }
+
+    /// Starts again if this is another cycle. `first` is its first level.
+    pub(super) fn set_cycle(&mut self, cycle: u32, first: u32) {
+        let again = Count {
+            count: 0,
+            next: first,
+        };
+        match self.day {
+            Day::Cycle(before) if before == cycle => return,
+            Day::Cycle(_) => self.is_partial = false,
+            // The nodes remember only the last levels, and the count may go further back.
+            Day::Date(_) => self.is_partial |= self.attestations.count > GRANTED_LEVELS_MAX.into(),
+        }
+        (self.attestations, self.blocks) = (again, again);
+        (self.day, self.blocks_missed) = (Day::Cycle(cycle), None);
+        if let Some(missed) = &mut self.missed {
+            missed.levels = 0;
+        }
+    }
+
+    /// Takes the number of missed attestations from the chain. Returns how many of them are new.
+    pub(super) fn set_missed(&mut self, levels: u32, at_s: u64) -> u32 {
+        let Some(before) = self.missed.replace(Missed { levels, at_s }) else {
+            return 0;
+        };
+        if levels > before.levels {
+            self.missed_after_s = before.at_s;
+        }
+        levels.saturating_sub(before.levels)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn levels(levels: impl IntoIterator<Item = u32>) -> Vec<Level> {
+        levels.into_iter().filter_map(Level::new).collect()
+    }
+
+    #[test]
+    fn a_level_counts_once_and_for_its_own_cycle() {
+        let mut tally = Tally::new(ChainId::MAINNET, 0, true);
+        tally.set_cycle(7, 90);
+        tally.attestations.add(&levels(88..98));
+        tally.set_cycle(7, 90);
+        tally.attestations.add(&levels(95..103));
+        assert_eq!((tally.attestations.count, tally.is_partial), (13, true));
+        tally.set_time(DAY_S);
+        assert_eq!(tally.attestations.count, 13);
+        tally.set_cycle(8, 100);
+        tally.attestations.add(&levels(95..104));
+        assert_eq!((tally.attestations.count, tally.is_partial), (4, false));
+    }
+
+    #[test]
+    fn without_a_cycle_the_count_starts_again_at_midnight() {
+        let mut tally = Tally::new(ChainId::MAINNET, DAY_S, false);
+        for (now_s, last, count) in [(DAY_S, 5, 5), (2 * DAY_S - 1, 6, 6), (2 * DAY_S, 8, 2)] {
+            tally.set_time(now_s);
+            tally.attestations.add(&levels(1..=last));
+            assert_eq!(tally.attestations.count, count);
+        }
+    }
+
+    #[test]
+    fn only_attestations_that_were_missed_since_are_new() {
+        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
+        tally.set_cycle(7, 90);
+        assert_eq!(tally.set_missed(40, 60), 0);
+        assert_eq!((tally.set_missed(43, 120), tally.missed_after_s), (3, 60));
+        assert_eq!((tally.set_missed(43, 180), tally.missed_after_s), (0, 60));
+        tally.set_cycle(8, 100);
+        assert_eq!((tally.set_missed(2, 240), tally.missed_after_s), (2, 180));
+    }
+}

@@ -1,0 +1,235 @@
+//! Looks into the mempool, and disables a key that another signer uses.
+//!
+//! Two bakers that are in sync sign the same bytes. So the other signer shows only where this cluster is
+//! silent: the leader looks at each interval while a key signs nothing, and once a minute while it signs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft_store::audit::AuditEvent;
+use raft_store::command::{ApplyOutcome, OperatorCommand};
+use raft_store::mutant::{self, Mutant};
+use raft_store::replica::Replica;
+use raft_store::state::EnrolledKey;
+use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::{Finding, MINUTE, Witness, rule};
+use crate::cluster::{Cluster, after};
+use crate::config::Times;
+use crate::octez_node::OctezNode;
+use crate::octez_node::mempool::Pending;
+
+/// After this number of looks without its own last preattestation, the cluster would not see another one.
+const UNSEEN_MAX: u32 = 10;
+
+/// The time of a block has whole seconds.
+const ROUNDING: Duration = Duration::from_secs(1);
+
+/// A mempool: that of an octez-node, or that of the simulator. It is not trusted.
+pub trait Mempool: Sync {
+    /// Returns its chain.
+    fn chain(&self) -> ChainId;
+
+    /// Returns the level of the head, and its age.
+    fn head(&self) -> impl Future<Output = Result<(Level, Duration), String>> + Send;
+
+    /// Returns the preattestations that claim to be of this key.
+    fn preattestations(
+        &self,
+        key: PublicKeyHash,
+    ) -> impl Future<Output = Result<Vec<Pending>, String>> + Send;
+}
+
+impl Mempool for OctezNode {
+    fn chain(&self) -> ChainId {
+        self.chain()
+    }
+
+    async fn head(&self) -> Result<(Level, Duration), String> {
+        self.head_and_age().await.map_err(|error| error.problem())
+    }
+
+    async fn preattestations(&self, key: PublicKeyHash) -> Result<Vec<Pending>, String> {
+        self.pending(key).await.map_err(|error| error.problem())
+    }
+}
+
+/// What this node remembers of one generation of a key.
+struct Watched {
+    generation: u64,
+    /// When this node first saw it as the leader.
+    since: Instant,
+    /// A head that was made after that. An older one would make the old signer's last signatures look new.
+    head: Option<Level>,
+    /// The watermark at the last interval.
+    watermark: Option<LevelRound>,
+    /// The intervals since the last look for an own preattestation.
+    intervals: u32,
+    /// How many of these looks in a row were in vain.
+    unseen: u32,
+    /// Why the last request failed.
+    error: Option<String>,
+}
+
+impl Witness {
+    /// Looks for other signers while this node leads. Runs until it is aborted.
+    pub async fn watch(self, cluster: Cluster, mempool: impl Mempool, times: Times) {
+        let mut watched = BTreeMap::<PublicKeyHash, Watched>::new();
+        let mut tick = interval(times.witness_interval);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            let is_leader = cluster.view().borrow().is_leader;
+            let Some(replica) = cluster.replica().filter(|_| is_leader) else {
+                *self.0.blind.lock() = None;
+                continue;
+            };
+            update_keys(&mut watched, replica, mempool.chain());
+            find_heads(&mut watched, &mempool).await;
+            for (hash, one) in &mut watched {
+                if let Some(pending) = one.look(*hash, replica, &mempool).await {
+                    self.judge((*hash, one), &pending, &cluster, &times).await;
+                }
+            }
+            let blind = watched.iter().find_map(|(hash, one)| one.blind(*hash));
+            let before = std::mem::replace(&mut *self.0.blind.lock(), blind.clone());
+            if let (None, Some(reason)) = (before, blind) {
+                tracing::warn!("another signer would not be seen: {reason}");
+            }
+        }
+    }
+
+    /// Disables the key if one of these preattestations proves another signer.
+    async fn judge(
+        &self,
+        (hash, watched): (PublicKeyHash, &Watched),
+        pending: &[Pending],
+        cluster: &Cluster,
+        times: &Times,
+    ) -> Option<()> {
+        let replica = cluster.replica()?;
+        let proof =
+            || rule::of_another_signer(&watched.key(hash, replica)?, watched.head?, pending);
+        proof()?;
+        // A leader that was deposed, or has just been elected, may not know the last grants.
+        if !mutant::active(Mutant::OwnSignatureAccused) {
+            replica.confirm(after(times.deadline)).await.ok()?;
+        }
+        let Pending { message, signature } = proof()?;
+        let LevelRound { level, round } = message.level_round();
+        let finding = Finding {
+            chain: message.chain(),
+            level,
+            round,
+            bytes: hex::encode(message.bytes()),
+            signature: signature.clone(),
+            at_s: cluster.now().as_secs(),
+            generation: watched.generation.saturating_add(1),
+        };
+        replica.auditor().emit(|| AuditEvent::OtherSigner {
+            key: hash,
+            bytes: message.bytes(),
+            signature,
+        });
+        tracing::error!(
+            key = %hash, %level, %round, bytes = finding.bytes, %signature,
+            "another signer uses this key, so it is disabled here; switch that signer off, then run `quorate key enable {hash}`"
+        );
+        // First, because the command may be committed although its reply is lost.
+        self.0.records.lock().findings.insert(hash, finding);
+        let disable = OperatorCommand::Disable {
+            key: hash,
+            generation: watched.generation,
+        };
+        let committed = cluster.propose(disable, after(times.operator_deadline));
+        match committed.await.map(|committed| committed.outcome) {
+            Ok(ApplyOutcome::Applied { .. }) => {}
+            outcome => tracing::error!(key = %hash, ?outcome, "the key may not be disabled yet"),
+        }
+        Some(())
+    }
+}
+
+/// Starts to watch new keys and generations, and forgets the others.
+fn update_keys(watched: &mut BTreeMap<PublicKeyHash, Watched>, replica: &Replica, chain: ChainId) {
+    let mut before = std::mem::take(watched);
+    let state = replica.state();
+    let keys = state.keys.iter();
+    for (hash, key) in keys.filter(|(_, key)| rule::is_watched(key, chain)) {
+        let known = before.remove(hash);
+        let known = known.filter(|known| known.generation == key.generation);
+        let one = known.unwrap_or_else(|| Watched {
+            generation: key.generation,
+            since: Instant::now(),
+            head: None,
+            watermark: rule::watermark(key, chain).map(|watermark| watermark.level_round),
+            intervals: 0,
+            unseen: 0,
+            error: None,
+        });
+        watched.insert(*hash, one);
+    }
+}
+
+/// Asks for the head, if a key has none yet.
+async fn find_heads(watched: &mut BTreeMap<PublicKeyHash, Watched>, mempool: &impl Mempool) {
+    if watched.values().all(|one| one.head.is_some()) {
+        return;
+    }
+    let head = mempool.head().await;
+    for one in watched.values_mut().filter(|one| one.head.is_none()) {
+        one.error = head.clone().err();
+        let age_max = one.since.elapsed().saturating_add(ROUNDING);
+        let new = head.as_ref().ok().filter(|(_, age)| *age <= age_max);
+        one.head = new.map(|(level, _)| *level);
+    }
+}
+
+impl Watched {
+    /// Returns the key, unless it has changed.
+    fn key(&self, hash: PublicKeyHash, replica: &Replica) -> Option<EnrolledKey> {
+        let key = replica.state().keys.get(&hash).cloned();
+        key.filter(|key| key.generation == self.generation)
+    }
+
+    /// Returns the preattestations in the mempool, if it is time to ask for them.
+    async fn look(
+        &mut self,
+        hash: PublicKeyHash,
+        replica: &Replica,
+        mempool: &impl Mempool,
+    ) -> Option<Vec<Pending>> {
+        self.head?;
+        let key = self.key(hash, replica)?;
+        let watermark = rule::watermark(&key, mempool.chain());
+        let now = watermark.map(|watermark| watermark.level_round);
+        let has_granted = watermark.is_some_and(|watermark| watermark.granted().0.is_some());
+        let signs = std::mem::replace(&mut self.watermark, now) != now && has_granted;
+        self.intervals = self.intervals.saturating_add(1);
+        if signs && self.intervals < MINUTE {
+            return None;
+        }
+        let answer = mempool.preattestations(hash).await;
+        self.error = answer.as_ref().err().cloned();
+        if signs {
+            (self.intervals, self.unseen) = (0, self.unseen.saturating_add(1));
+        }
+        let pending = answer.ok()?;
+        let mut messages = pending.iter().map(|one| &one.message);
+        if messages.any(|message| rule::is_last_granted(&key, message)) {
+            self.unseen = 0;
+        }
+        Some(pending)
+    }
+
+    /// Returns why another signer of this key would not be seen.
+    fn blind(&self, hash: PublicKeyHash) -> Option<String> {
+        let unseen = (self.unseen >= UNSEEN_MAX).then(|| {
+            format!(
+                "the octez-node does not show the preattestations of {hash}; check that it runs with a mempool"
+            )
+        });
+        self.error.clone().or(unseen)
+    }
+}

@@ -1,0 +1,49 @@
+//! Rebuilds the bytes that were signed for a preattestation, from the fields that an octez-node shows.
+
+use super::consensus_operation::{BLS_PREATTESTATION, PREATTESTATION};
+use super::{ConsensusMessage, SignableMessage};
+use crate::{ChainId, Curve, LevelRound, base58};
+
+/// The prefixes of a block hash, `B...`, and of a payload hash, `vh...`.
+const BLOCK: &[u8] = &[0x01, 0x34];
+const PAYLOAD: &[u8] = &[0x01, 0x6a, 0xf2];
+
+/// The fields of a preattestation in the JSON of an octez-node.
+#[derive(Clone, Copy, Debug)]
+pub struct Preattestation<'a> {
+    /// The hash of the block that the operation is based on.
+    pub branch: &'a str,
+    /// The first slot of the baker in the committee. A tz4 key does not sign it.
+    pub slot: u16,
+    /// The level and round.
+    pub level_round: LevelRound,
+    /// The hash of the payload that it votes for.
+    pub payload_hash: &'a str,
+}
+
+impl Preattestation<'_> {
+    /// Returns the message that a key of `curve` signs on `chain`, or `None` if a hash is invalid.
+    pub fn message(&self, curve: Curve, chain: ChainId) -> Option<ConsensusMessage> {
+        let mut bytes = vec![0x12];
+        bytes.extend(chain.as_bytes());
+        bytes.extend(hash(BLOCK, self.branch)?);
+        if curve == Curve::Bls12_381 {
+            bytes.push(BLS_PREATTESTATION);
+        } else {
+            bytes.push(PREATTESTATION);
+            bytes.extend(self.slot.to_be_bytes());
+        }
+        bytes.extend(self.level_round.level.get().to_be_bytes());
+        bytes.extend(self.level_round.round.get().to_be_bytes());
+        bytes.extend(hash(PAYLOAD, self.payload_hash)?);
+        match SignableMessage::decode(curve, bytes).ok()? {
+            SignableMessage::Consensus(message) => Some(message),
+            SignableMessage::Operation(_) => None,
+        }
+    }
+}
+
+fn hash(prefix: &[u8], text: &str) -> Option<[u8; 32]> {
+    let decoded = base58::decode("hash", text).ok()?;
+    decoded.strip_prefix(prefix)?.try_into().ok()
+}
