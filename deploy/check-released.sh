@@ -3,6 +3,10 @@
 # commit may fit them to its code. A new version adds a folder, in one commit.
 set -eu
 cd "$(dirname "$0")/.."
+if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
+	echo 'this clone lacks the commits that added tests/released; run: git fetch --unshallow' >&2
+	exit 1
+fi
 status=0
 for folder in $(git log --format= --name-only -- tests/released | cut -d/ -f1-3 | sort -u); do
 	added=$(git log --reverse --diff-filter=A --format=%H -- "$folder" | head -n 1)

@@ -19,7 +19,7 @@ name() { echo "q$$-$1"; }
 declare -A pid
 
 clean_up() {
-	kill "${head:-}" 2>/dev/null || true
+	kill "${head:-}" "${clock:-}" 2>/dev/null || true
 	for machine in "${machines[@]}"; do
 		kill -KILL "${pid[$machine]:-}" 2>/dev/null || true
 	done
@@ -107,7 +107,11 @@ started=$(date +%s)
 
 # A stand-in for the octez-node: the head of Mainnet.
 mkdir -p "$dir/chain/chains/main/blocks/head"
-printf '{"chain_id":"NetXdQprcVkpaWU","level":1000,"timestamp":"%s"}' "$(date -u +%Y-%m-%dT%H:%M:%SZ)" >"$dir/chain/chains/main/blocks/head/header"
+while printf '{"chain_id":"NetXdQprcVkpaWU","level":1000,"timestamp":"%s"}' "$(date -u +%Y-%m-%dT%H:%M:%SZ)" >"$dir/header"; do
+	mv "$dir/header" "$dir/chain/chains/main/blocks/head/header"
+	sleep 5
+done &
+clock=$!
 printf '{"bootstrapped":true,"sync_state":"synced"}' >"$dir/chain/chains/main/is_bootstrapped"
 key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx
 printf '{"active":{"pkh":"%s"}}' $key | install -D /dev/stdin "$dir/chain/chains/main/blocks/head/context/delegates/$key/consensus_key"
@@ -192,7 +196,7 @@ if [ "$way" = setup ]; then
 	on n3 "$(on n1 'quorate invite n3 --yes')"
 	echo "the same line has replaced a damaged node"
 fi
-kill $head
+kill $head $clock
 
 # Signs one level after the other through the load balancer, until the upgrade is complete. Then signs once with each node.
 bake() {

@@ -119,6 +119,7 @@ fn only_the_question_with_the_mistake_comes_again() {
         Its secret key (paste it; nothing is shown): «$OTHER_SECRET»
           This is the key of $OTHER.
           Your baker signs with $BAKER. Paste that one.
+          If that is not your baker, press Ctrl-C, and add --baker tz... to the command.
         Its secret key (paste it; nothing is shown):";
     site.run(1, "setup")
         .play(GREETING)

@@ -14,7 +14,9 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use tezos::typed::trim;
 use zeroize::Zeroizing;
 
-pub use errors::{odd_character, starts_secret_key, visible, with_advice, without_secrets};
+pub use errors::{
+    check_not_secret, odd_character, starts_secret_key, visible, with_advice, without_secrets,
+};
 
 /// The maximum size of a configuration file, a certificate and other files that people write.
 pub const WRITTEN_BYTES_MAX: usize = 1024 * 1024;
@@ -116,7 +118,10 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
 /// Returns an error if there is none.
 pub fn json(text: &str) -> Result<&str, String> {
     // A line of JSON that was cut has at least one of these, and must stay.
-    let is_message = |line: &str| !line.contains(['{', '}', '[', ']', '"']);
+    let is_prompt = |line: &str| line.starts_with('[') && line.contains('@');
+    let is_message = |line: &str| {
+        !line.contains(['{', '}', '"']) && (!line.contains(['[', ']']) || is_prompt(line))
+    };
     let mut json = text.trim();
     while let Some((line, rest)) = json.split_once('\n')
         && is_message(line)
@@ -194,7 +199,12 @@ fn variable(text: &str) -> Option<String> {
     let is_other = |c: char| !is_start(c) && !c.is_ascii_digit() && c != '}';
     let mut after = text.split('$').skip(1);
     let name = after.find(|after| after.starts_with(is_start))?;
-    Some(format!("${}", name.split(is_other).next()?))
+    let name = name.split(is_other).next()?;
+    // Anything else may be a part of a password in the wrong place.
+    match name.contains(char::is_lowercase) {
+        true => Some("a name after `$`".to_owned()),
+        false => Some(format!("${name}")),
+    }
 }
 
 #[cfg(test)]

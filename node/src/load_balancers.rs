@@ -12,13 +12,13 @@ const EXAMPLE: &str = "10.0.0.1:6732";
 const EXAMPLE_STANDS_FOR: &str = "127.0.0.101";
 
 /// Returns the new lines, with the ports of this node.
-pub(crate) fn lines(config: &Config, hosts: &[(u64, &str)]) -> Vec<String> {
+pub(crate) fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
     new_lines(hosts, config.signer.listen, config.ops_listen)
 }
 
 /// Returns the whole configuration of HAProxy. That for nodes with HTTPS would need their certificates.
-pub(crate) fn haproxy(config: &Config, hosts: &[(u64, &str)]) -> Option<String> {
-    let is_server = |line: &&str| line.starts_with("    server n");
+pub(crate) fn haproxy(config: &Config, hosts: &[(String, &str)]) -> Option<String> {
+    let is_server = |line: &&str| line.starts_with("    server ");
     let lines = lines(config, hosts);
     let servers = lines.iter().map(String::as_str).filter(is_server);
     let others = HAPROXY.lines().skip(1).filter(|line| !is_server(line));
@@ -42,15 +42,15 @@ pub(crate) fn update(config: &Config) -> [String; 2] {
     ]
 }
 
-fn new_lines(hosts: &[(u64, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
+fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
     let (signer, ops) = (signer.port(), ops.port());
     let from = |file: &str| -> Vec<String> {
         let first = file.lines();
         let first =
             first.filter(|line| line.contains(EXAMPLE) || line.contains(EXAMPLE_STANDS_FOR));
         let of_nodes = first.flat_map(|line| {
-            (101..).zip(hosts).map(move |(stands_for, (id, host))| {
-                line.replace(" n1 ", &format!(" n{id} "))
+            (101..).zip(hosts).map(move |(stands_for, (name, host))| {
+                line.replace(" n1 ", &format!(" {name} "))
                     .replace(EXAMPLE_STANDS_FOR, &format!("127.0.0.{stands_for}"))
                     .replace(EXAMPLE, &format!("{host}:{signer}"))
                     .replace("port 7201", &format!("port {ops}"))
@@ -84,7 +84,8 @@ mod tests {
     #[test]
     fn the_lines_are_like_those_of_the_examples() {
         let port = |port| SocketAddr::from(([0, 0, 0, 0], port));
-        let hosts = [(1, "10.0.0.1"), (2, "10.0.0.2"), (3, "10.0.0.3")];
+        let hosts = [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")];
+        let hosts = hosts.map(|(name, host)| (name.to_owned(), host));
         let lines = new_lines(&hosts, port(6732), port(7201));
         let examples = [HAPROXY, NGINX].concat();
         let examples: Vec<&str> = examples.lines().collect();
@@ -95,7 +96,7 @@ mod tests {
         assert_eq!(found.count() + titles_and_prometheus, lines.len());
         assert!(lines.len() >= 6 + titles_and_prometheus, "{lines:#?}");
 
-        let moved = new_lines(&[(4, "[fd00::4]")], port(1), port(2)).join("\n");
+        let moved = new_lines(&[("n4".to_owned(), "[fd00::4]")], port(1), port(2)).join("\n");
         for part in [" n4 [fd00::4]:1 check port 2", "[\"[fd00::4]:2\"]"] {
             assert!(moved.contains(part), "{part} is not in {moved}");
         }

@@ -136,8 +136,9 @@ fn read_files(source: &PowerSource) -> Result<Power, String> {
         "battery" => Ok(Power::Battery),
         "low" => Ok(Power::LowBattery),
         "unknown" => Ok(Power::Unknown),
-        other => Err(format!(
-            "{} has {other:?}; write mains, battery, low or unknown",
+        // It may be the wrong file, with a password.
+        _ => Err(format!(
+            "{} has another text; write mains, battery, low or unknown",
             path.display()
         )),
     }

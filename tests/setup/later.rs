@@ -76,6 +76,47 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
 }
 
 #[test]
+fn a_node_that_works_is_not_given_up_by_mistake() {
+    let site = Site::of_three();
+    let line = site.script(1, "invite n2 --yes").unwrap();
+    let line = line.replace("quorate ", "");
+    site.run(2, &line).ends(
+        1,
+        "n2 runs here, and works. ... (yes/no): «no» quorate: the node stays as it is.",
+    );
+    site.chain(
+        "$OTHER/consensus_key",
+        &json!({ "active": { "pkh": "$OTHER" } }),
+    );
+    let refused = |words: &str, expected: &str| {
+        let said = site.script(2, words).unwrap_err();
+        assert!(said.contains(expected), "{said}");
+    };
+    refused("setup --baker $OTHER --yes", "quorate key add --baker");
+    refused(
+        "setup --baker tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU --yes",
+        "There is no baker",
+    );
+    refused(
+        "setup --address 10.0.0.2 --name n3 --yes",
+        "another node is called n3",
+    );
+    refused("setup --octez-node $SECRET", "this is a secret key");
+
+    site.kill(3);
+    site.until(2, "cluster status", "0 of 3 nodes may fail");
+    refused(
+        &format!("{} --yes", line.trim()),
+        "cannot sign without it now",
+    );
+    refused(
+        "setup --address 10.0.0.2 --name berlin",
+        "No node may fail now",
+    );
+    assert!(site.signs(2, 8_012_371));
+}
+
+#[test]
 fn the_last_machine_or_its_backup_continues() {
     let site = Site::of_three();
     assert!(site.signs(1, 8_012_371));

@@ -53,7 +53,7 @@ macro_rules! coded_enum {
             type Err = $crate::ParseError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                match text {
+                match $crate::typed::trim(text) {
                     $($name => Ok(Self::$variant),)+
                     _ => Err($crate::ParseError::UnknownName { what: $what, known: $known }),
                 }

@@ -27,7 +27,10 @@ pub fn is_hidden(c: char) -> bool {
         || matches!(
             c,
             '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' |
-            '\u{2060}'..='\u{206f}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}'
+            '\u{2060}'..='\u{206f}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}' |
+            // Fillers, joiners, tags and the empty Braille pattern.
+            '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180d}' |
+            '\u{2800}' | '\u{3164}' | '\u{ffa0}' | '\u{e0000}'..='\u{e0fff}'
         )
 }
 
@@ -57,6 +60,7 @@ mod tests {
             ("", "\r"),
             (" ", " \n"),
             ("\u{feff}", "\u{a0}"),
+            ("\u{e0020}", "\u{3164}"),
             ("\u{200b}“", "” "),
             ("\"", "\""),
             ("'", "'\r\n"),
@@ -65,6 +69,7 @@ mod tests {
             assert_eq!(copied("NetXdQprcVkpaWU").parse(), Ok(ChainId::MAINNET));
             assert_eq!(copied("mainnet").parse(), Ok(ChainId::MAINNET));
             assert_eq!(copied("7").parse(), Ok(Level::new(7).unwrap()));
+            assert_eq!(copied("block").parse(), Ok(crate::Kind::Block));
             let key = copied("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx");
             key.parse::<PublicKeyHash>().unwrap();
         }

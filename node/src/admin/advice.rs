@@ -17,11 +17,16 @@ impl Status {
         own.map_or("this node", |node| &node.name)
     }
 
-    /// Returns the id and the host of each voter.
-    pub(crate) fn hosts(&self) -> Vec<(u64, &str)> {
+    /// Returns a name and the host of each voter. A load balancer needs different names.
+    pub(crate) fn hosts(&self) -> Vec<(String, &str)> {
+        let names: BTreeSet<_> = self.nodes.iter().map(|node| &node.name).collect();
+        let name = |node: &NodeReport| match names.len() == self.nodes.len() {
+            true => node.name.clone(),
+            false => format!("n{}", node.id),
+        };
         let voters = self.nodes.iter().filter(|node| node.votes);
         voters
-            .filter_map(|node| Some((node.id, node.address.rsplit_once(':')?.0)))
+            .filter_map(|node| Some((name(node), node.address.rsplit_once(':')?.0)))
             .collect()
     }
 

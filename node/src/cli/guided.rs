@@ -4,6 +4,7 @@
 //! run looks at what is there, and continues with what is missing.
 
 mod baker;
+mod changes;
 pub(super) mod invite;
 pub(super) mod join;
 pub(super) mod keys;

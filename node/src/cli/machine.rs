@@ -1,7 +1,7 @@
 //! The node of this machine, from outside: starts it, stops it, and runs commands for it.
 
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,10 @@ impl Machine {
         let machine = Self {
             file: std::path::absolute(file).map_err(ExitError::io)?,
         };
-        if machine.is_installed() && !geteuid().is_root() {
+        let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+        let data_dir = machine.config().map(|config| fs::read_dir(config.data_dir));
+        let is_foreign = data_dir.is_ok_and(|read| read.is_err_and(is_denied));
+        if (machine.is_installed() || is_foreign) && !geteuid().is_root() {
             return Err(user::needs_root());
         }
         harden()?;

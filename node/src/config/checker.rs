@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
+use tezos::typed::trim;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
@@ -226,6 +227,10 @@ fn tidy(value: &mut DeValue<'_>, dir: &Path, wrong: &mut Vec<(Range<usize>, Stri
         let DeValue::String(text) = value.get_mut() else {
             return tidy(value.get_mut(), dir, wrong);
         };
+        // The password or token in a URL may have any character.
+        if text.contains("://") || text.contains('@') && !text.contains('/') {
+            return *text = trim(text).to_owned().into();
+        }
         match input::path(text) {
             Ok(meant) if meant == Path::new(&**text) || dir.join(&**text).exists() => {}
             Ok(meant) => *text = meant.to_string_lossy().into_owned().into(),

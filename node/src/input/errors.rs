@@ -46,6 +46,22 @@ pub fn starts_secret_key(word: &str) -> bool {
 const SECRET_BYTES_MIN: usize = 16;
 const WORD_BYTES_MAX: usize = 512;
 
+/// What stands in a text in place of a secret key.
+const SECRET_KEY: &str = "(a secret key)";
+
+/// Checks that a typed value has no secret key. As the name of a host, it would go to a DNS server.
+///
+/// # Errors
+/// Returns an error if it has one.
+pub fn check_not_secret(typed: &str) -> Result<(), String> {
+    match without_secrets(typed).contains(SECRET_KEY) {
+        true => {
+            Err("this is a secret key, which does not belong here; it was sent nowhere".to_owned())
+        }
+        false => Ok(()),
+    }
+}
+
 /// Returns an error text without the input that a parser has repeated in it and that may be secret: secret
 /// keys, passwords in URLs, and values in the place of something else.
 /// People paste a key into the wrong place, or name the wrong file.
@@ -60,13 +76,21 @@ pub fn without_secrets(error: &str) -> String {
         .map(|word| cut(word, "://", "@"))
         .collect();
     let is_end = |c: char| !c.is_ascii_alphanumeric();
+    // A hidden character in a key, or its code, does not end the key.
+    let joins = |c: char| is_hidden(c) && !c.is_ascii() || "\\{}".contains(c);
+    let mut in_key = false;
     let words = error.split_inclusive(is_end).flat_map(|piece| {
         let (word, end) = piece.split_at(piece.trim_end_matches(is_end).len());
-        match word.len() {
-            SECRET_BYTES_MIN.. if starts_secret_key(word) => ["(a secret key)", end],
-            WORD_BYTES_MAX.. => ["(a long text)", end],
-            _ => [word, end],
-        }
+        let is_joined = end.contains(joins);
+        let is_key = starts_secret_key(word) && (is_joined || word.len() >= SECRET_BYTES_MIN);
+        let shown = match word.len() {
+            _ if in_key => "",
+            _ if is_key => SECRET_KEY,
+            WORD_BYTES_MAX.. => "(a long text)",
+            _ => word,
+        };
+        in_key = (in_key || is_key) && is_joined;
+        [shown, if in_key { "" } else { end }]
     });
     words.collect()
 }

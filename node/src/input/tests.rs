@@ -60,7 +60,12 @@ fn a_pipe_is_read_like_a_file() {
 #[test]
 fn json_is_found_between_the_messages_of_a_terminal() {
     let own = "{\n  \"a\": 1\n}";
-    for around in ["", "warning: tz1 is enabled\r\n", "Last login: today\n\n"] {
+    for around in [
+        "",
+        "warning: tz1 is enabled\r\n",
+        "Last login: today\n\n",
+        "[root@n1 ~]# cat keys\n",
+    ] {
         let text = format!("{around}{own}\r\nConnection to n1 closed.\r\n");
         assert_eq!(json(&text), Ok(own));
     }
@@ -98,8 +103,21 @@ fn a_path_is_read_as_a_shell_reads_it() {
         ("$HOME/a", "$HOME"),
         ("/a/${X}/b", "${X}"),
         ("$HOST:7101", "$HOST"),
+        ("hun$ter2", "a name after `$`"),
     ] {
         let error = path(typed).unwrap_err();
         assert!(error.starts_with(name), "{error}");
     }
+}
+
+#[test]
+fn a_secret_key_with_a_hidden_character_is_hidden_whole_r32() {
+    let key = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
+    for (at, hidden) in [(5, "\u{200b}"), (20, "\u{a0}"), (30, "\\u{200b}"), (30, "")] {
+        let typed = [&key[..at], hidden, &key[at..]].concat();
+        let shown = without_secrets(&format!("'unencrypted:{typed}' is wrong"));
+        assert_eq!(shown, "'unencrypted:(a secret key)' is wrong");
+        check_not_secret(&typed).unwrap_err();
+    }
+    check_not_secret("http://spsk.example:8732").unwrap();
 }

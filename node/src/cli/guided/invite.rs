@@ -98,6 +98,12 @@ impl Invite {
             });
             let all_here = wait_for_guests(&node, &invitation.code).await?;
             confirm(machine, &status, all_here, command).await?;
+        } else {
+            let guests = and(invitation.guests.iter().map(|guest| guest.describe()));
+            note(&format!(
+                "Waiting for {guests}, from the last line. If a machine is lost, press Ctrl-C, and run\n\
+                 `quorate invite` with its name."
+            ));
         }
         wait_until_added(machine, &invitation.code).await.map(Some)
     }

@@ -37,7 +37,7 @@ pub(in crate::cli) struct Join {
     code: Vec<String>,
     #[command(flatten)]
     place: Place,
-    /// Change an existing node.toml, and put a stopped node of another cluster aside, without a question
+    /// Change an existing node.toml, and put the old node of this machine aside, without a question
     #[arg(long)]
     yes: bool,
 }
@@ -158,6 +158,21 @@ impl Join {
         if machine.has_node() && !is_useless(machine, welcome).await? {
             let question = "This machine has a node of another cluster. It can never return there. Put it aside?";
             talk::require(question, self.yes, "the old node stays as it is.").await?;
+        }
+        if let Ok(status) = machine.status().await
+            && status.nodes.len() > 1
+            && let Some(may_fail) = status.may_fail
+        {
+            let name = status.own_name();
+            if may_fail == 0 {
+                return Err(ExitError::failed(format!(
+                    "this machine is {name}, and its cluster cannot sign without it now. Nothing was changed.\n\
+                     `quorate check` says which node to start or replace first."
+                )));
+            }
+            let question =
+                format!("{name} runs here, and works. It can never return. Put it aside?");
+            talk::require(&question, self.yes, "the node stays as it is.").await?;
         }
         let name = machine.config()?.name;
         if name.map_or_else(|| self.place.name.is_some(), |name| name != welcome.name) {

@@ -129,9 +129,9 @@ impl Secrets {
             }
             match self.find(&text, None, key) {
                 Ok(secret) => return import(machine, &secret),
-                Err(error) if error.what.ends_with(&format!("{key}.")) => {
-                    remark(&format!("{error} Paste that one."))
-                }
+                Err(error) if error.what.ends_with(&format!("{key}.")) => remark(&format!(
+                    "{error} Paste that one.\nIf that is not your baker, press Ctrl-C, and add --baker tz... to the command."
+                )),
                 Err(error) => remark(&error.what),
             }
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use raft_store::state::KeyRole;
 
 use super::baker::{self, Baker};
+use super::changes;
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
 use super::place::{self, Place};
@@ -134,6 +135,11 @@ impl Setup {
             None => None,
             given => baker::find_chain(given).await?,
         };
+        let status = machine.status().await.ok();
+        if let Some(baker) = add.baker.filter(|baker| Some(*baker) != config.baker) {
+            let chain = chain.as_ref().or(config.octez_node.as_ref());
+            changes::check_baker(machine, chain, baker).await?;
+        }
         let text = |baker: Option<tezos::PublicKeyHash>| baker.map(|baker| baker.to_string());
         let setting = |node: Option<OctezNode>| node.as_ref().map(OctezNode::setting);
         for (field, new, old) in [
@@ -142,6 +148,9 @@ impl Setup {
             ("baker", text(add.baker), text(config.baker)),
         ] {
             if let Some(new) = new.filter(|new| Some(new) != old.as_ref()) {
+                if let Some(status) = &status {
+                    changes::check_restart(status, field, &new, add.yes).await?;
+                }
                 settings::set(machine, field, &new, add.yes).await?;
                 if machine.node()?.status().await.is_ok() {
                     machine.stop().await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::cli::output::{self, note};
 use crate::exit::{Exit, ExitError};
+use crate::input;
 
 /// Returns whether nobody can answer a question.
 pub(super) fn is_script() -> bool {
@@ -42,6 +43,10 @@ pub(super) async fn ask<T>(
         let typed =
             Some(output::ask(&format!("{question}{shown}: "))?).filter(|text| !text.is_empty());
         if let Some(answer) = typed.as_ref().or(default.as_ref()) {
+            if let Err(error) = input::check_not_secret(answer) {
+                remark(&error);
+                continue;
+            }
             match check(answer).await {
                 Ok(value) => return Ok(value),
                 Err(error) => remark(&error.what),

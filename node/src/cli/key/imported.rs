@@ -1,5 +1,6 @@
 //! `--watermarks`: high watermarks of another signer, from its files or entered by hand.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -188,59 +189,67 @@ impl Layout {
         chains: Option<&Chains>,
         now: SystemTime,
     ) -> Result<Content, String> {
-        let watermarks = match self {
-            Self::Octez => {
-                let files = signer_files::of_octez(path, now)?;
-                migrate::all(
-                    files.iter().map(|(kind, file)| {
+        let watermarks =
+            match self {
+                Self::Octez => {
+                    let files = signer_files::of_octez(path, now)?;
+                    migrate::all(files.iter().map(|(kind, file)| {
                         migrate::octez::watermarks(&file.name, *kind, &file.text)
-                    }),
-                )
-            }
-            Self::Signatory => {
-                let files = signer_files::of_signatory(path, now)?;
-                migrate::all(files.iter().map(|(chain, file)| {
-                    migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
-                }))
-            }
-            Self::OctezBaker => {
-                let files = signer_files::of_octez_baker(path, now)?;
-                let ages = files.iter().map(|(_, file)| file.age_s(now));
-                if let Some(age_s) = ages.min().filter(|age_s| *age_s > STALE_S) {
-                    output::note(&format!(
-                        "WARNING: {}: this baker has signed nothing for {}. If the key has signed since then, this is \
-                             an old copy or another wallet; use the right one, or `--head`",
-                        path.display(),
-                        duration(age_s)
-                    ));
+                    }))
                 }
-                migrate::all(files.iter().map(|(chain, file)| {
-                    migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
-                }))
-            }
-            Self::DynamoDb if path.is_dir() => {
-                let files = signer_files::of_table(path)?;
-                let contents = files.iter().map(|file| {
-                    match migrate::content(&file.name, &file.text, keys)? {
-                        Content::Rows(rows) => Ok(rows),
-                        Content::Table { export } => Err(format!(
-                            "{}: the high watermarks are in a table; run `{export}`",
-                            file.name
-                        )),
-                    }
-                });
-                migrate::all(contents)
-            }
-            Self::DynamoDb => {
-                let file = SignerFile::read(path)?;
-                return migrate::content(&file.name, &file.text, keys);
-            }
-            Self::Quorate => {
-                let SignerFile { name, text, .. } = SignerFile::read(path)?;
-                migrate::quorate::watermarks(&name, &text, keys, chains).map(|rows| vec![rows])
-            }
-        };
+                Self::Signatory => {
+                    let files = signer_files::of_signatory(path, now)?;
+                    migrate::all(files.iter().map(|(chain, file)| {
+                        migrate::signatory_watermarks(&file.name, &chain.to_string(), &file.text)
+                    }))
+                }
+                Self::OctezBaker => {
+                    let files = signer_files::of_octez_baker(path, now)?;
+                    warn_if_stale(path, &files, now);
+                    migrate::all(files.iter().map(|(chain, file)| {
+                        migrate::octez_baker::watermarks(&file.name, *chain, &file.text)
+                    }))
+                }
+                Self::DynamoDb if path.is_dir() => {
+                    let files = signer_files::of_table(path)?;
+                    let contents = files.iter().map(|file| {
+                        match migrate::content(&file.name, &file.text, keys)? {
+                            Content::Rows(rows) => Ok(rows),
+                            Content::Table { export } => Err(format!(
+                                "{}: the high watermarks are in a table; run `{export}`",
+                                file.name
+                            )),
+                        }
+                    });
+                    migrate::all(contents)
+                }
+                Self::DynamoDb => {
+                    let file = SignerFile::read(path)?;
+                    return migrate::content(&file.name, &file.text, keys);
+                }
+                Self::Quorate => {
+                    let SignerFile { name, text, .. } = SignerFile::read(path)?;
+                    migrate::quorate::watermarks(&name, &text, keys, chains).map(|rows| vec![rows])
+                }
+            };
         Ok(Content::Rows(watermarks?.concat()))
+    }
+}
+
+/// Warns of each chain whose files are old. A newer file of another chain says nothing about it.
+fn warn_if_stale(path: &Path, files: &[(ChainId, SignerFile)], now: SystemTime) {
+    let mut newest = BTreeMap::new();
+    for (chain, file) in files {
+        let age_s = newest.entry(chain).or_insert(u64::MAX);
+        *age_s = file.age_s(now).min(*age_s);
+    }
+    for (chain, age_s) in newest.into_iter().filter(|(_, age_s)| *age_s > STALE_S) {
+        output::note(&format!(
+            "WARNING: {}: this baker has signed nothing for {} on {chain}. If the key has signed there since then, \
+             this is an old copy or another wallet; use the right one, or `--head`",
+            path.display(),
+            duration(age_s)
+        ));
     }
 }
 

@@ -1,10 +1,11 @@
 //! Checks that no old signer answers with a key. Two signers with one key can sign two blocks.
 
-use std::fmt;
 use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use http_body_util::{BodyExt as _, Limited};
 use reqwest::redirect::Policy;
@@ -89,6 +90,10 @@ pub(in crate::cli) async fn check_off(
     let usual = USUAL
         .iter()
         .flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
+    let bound = tables.iter().flatten().flat_map(|table| table.lines());
+    let bound = bound.filter_map(usual_listener);
+    let usual = usual.chain(bound.map(|address| address.to_string()));
     let usual = usual.filter_map(|address| address.parse().ok());
     let others: Vec<OldSigner> = usual.filter(|signer| !named.contains(signer)).collect();
     for signer in named.iter().chain(&others).filter(|_| !keys.is_empty()) {
@@ -114,6 +119,25 @@ pub(in crate::cli) async fn check_off(
         return Err(ExitError::failed(format!("{what}\nnothing was changed")));
     }
     Ok(())
+}
+
+/// Returns the address in a line of `/proc/net/tcp`, if something listens there at a usual port, and not on
+/// loopback too. A signer for a baker on another machine is bound like this.
+fn usual_listener(line: &str) -> Option<SocketAddr> {
+    let mut fields = line.split_whitespace();
+    let (ip, port) = fields.nth(1)?.split_once(':')?;
+    let (port, listens) = (u16::from_str_radix(port, 16).ok()?, fields.nth(1)? == "0A");
+    // Linux prints each four bytes as a number of this machine.
+    let printed = hex::decode(ip).ok()?;
+    let words = printed.as_chunks::<4>().0.iter();
+    let bytes: Vec<u8> = words
+        .flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes())
+        .collect();
+    let ip = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
+    let ip = ip.or_else(|_long| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from));
+    let ip = ip.ok()?.to_canonical();
+    let is_other = !ip.is_loopback() && !ip.is_unspecified();
+    (listens && is_other && USUAL.contains(&port)).then_some(SocketAddr::new(ip, port))
 }
 
 impl OldSigner {
@@ -224,4 +248,25 @@ async fn ask_socket(
     signer.read_exact(&mut answer).await.ok()?;
     let [_, _, tag] = answer;
     (tag <= 1).then_some(tag == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_signer_at_another_address_of_this_machine_is_found() {
+        for (local, state, expected) in [
+            ("0109090A:1A4C", "0A", Some("10.9.9.1:6732")),
+            (
+                "000000FD000000000000000001000000:1E34",
+                "0A",
+                Some("[fd00::1]:7732"),
+            ),
+            ("0109090A:1A4C", "01", None),
+            ("0109090A:0016", "0A", None),
+            ("00000000:1A4C", "0A", None),
+        ] {
+            let found = super::usual_listener(&format!(" 0: {local} 00000000:0000 {state} 0:0"));
+            assert_eq!(found.map(|it| it.to_string()).as_deref(), expected);
+        }
+    }
 }

@@ -63,6 +63,26 @@ fn a_home_directory_is_found_and_a_variable_refused() {
     }
 }
 
+#[test]
+fn a_url_may_have_any_password_and_is_never_shown_r34() {
+    for line in [
+        "octez_node = ' http://baker:x$Tr0ub4dor@127.0.0.1:8732/$Key '",
+        "octez_node = 'baker:x$Tr0ub4dor@127.0.0.1:8732'",
+        "heartbeat_url = '\u{a0}https://kuma.example/api/push/$Tr0ub4dor?status=up&ping='",
+    ] {
+        parse(&format!("{line}\n{GOOD}")).unwrap();
+    }
+    for line in [
+        "heartbeat_url = 'hc-ping.com/Tr0ub4dor'",
+        "heartbeat_url = 'curl https://hc-ping.com/Tr0ub4dor'",
+        "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor > /dev/null'",
+        "password = 'x$Tr0ub4dor'",
+    ] {
+        let error = parse(&format!("{line}\n{GOOD}")).unwrap_err().to_string();
+        assert!(!error.contains("Tr0ub4dor"), "{error}");
+    }
+}
+
 /// Earlier versions created a directory with the name `~`. The node in it is still found.
 #[test]
 fn a_path_that_exists_as_it_is_written_stays_r34() {
