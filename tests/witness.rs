@@ -1,5 +1,6 @@
 //! A cluster notices another signer with its key, and never stops a key without one (R24).
 
+mod bakery;
 mod chain;
 mod runs;
 mod today;
@@ -7,153 +8,17 @@ mod today;
 use std::fs;
 use std::path::Path;
 
-use node::admin::{KeyPolicyReport, Status};
-use node::config::PasswordSource;
-use node::dev::config::Plan;
+use node::admin::Status;
 use node::dev::deadline::wait_for;
 use node::dev::message::consensus;
 use node::dev::process::NodeProcess;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
+use self::bakery::{Bakery, LOOK, preattestation, watching};
 use self::chain::{Chain, Fault};
+use crate::new_node::{NewNode, configure};
 use crate::power::reports;
-use crate::raw;
-use crate::world::{CHAIN, PATIENCE, World, level_round, plan};
-
-/// The end of the path of a look into the mempool.
-const LOOK: &str = "pending_operations";
-
-/// Plans a cluster without keys that looks at the chain each `interval_ms`.
-fn watching(chain: &Chain, interval_ms: u64, more: &str) -> Plan {
-    let head = chain.head();
-    let settings =
-        format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
-    Plan {
-        settings: settings.leak(),
-        ..plan(&[])
-    }
-}
-
-/// Gives a stopped node these keys.
-fn store(node: &NodeProcess, secrets: &[SecretKey]) {
-    let password = PasswordSource::File(node.dir.join("../password"));
-    for secret in secrets {
-        let encrypted = secret.encrypt(password.read().unwrap().as_bytes()).unwrap();
-        let dir = node.data_dir().join("keys");
-        node::keys::file::write(&dir, secret.public_key(), &encrypted).unwrap();
-    }
-}
-
-fn preattestation(key: &PublicKey, level: u32, content: u64) -> Vec<u8> {
-    let at = level_round(level, 0);
-    consensus(key.curve(), Kind::Preattestation, CHAIN, at, content)
-}
-
-/// A cluster with one key, and its octez-node.
-struct Bakery {
-    world: World,
-    chain: Chain,
-    secret: SecretKey,
-    key: PublicKey,
-    hash: String,
-}
-
-impl Bakery {
-    /// Starts a cluster whose minutes take 1.2 seconds. `$URL` in the settings is that of the octez-node.
-    async fn start(curve: Curve, level: u32, settings: &str) -> Self {
-        let chain = Chain::at(level).await;
-        let secrets = [SecretKey::generate(curve).unwrap()];
-        let plan = watching(&chain, 100, &settings.replace("$URL", &chain.url));
-        let world = World::create(plan, |node| store(node, &secrets)).await;
-        let [secret] = secrets;
-        let key = secret.public_key().clone();
-        Self {
-            hash: key.hash().to_string(),
-            world,
-            chain,
-            secret,
-            key,
-        }
-    }
-
-    /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.
-    async fn key(&self, command: &str, options: &[&str]) -> (bool, String) {
-        let words = [&["key", command, &self.hash, "--yes"], options].concat();
-        self.world.said(2, &words).await
-    }
-
-    async fn enroll(&self, options: &[&str]) {
-        let (done, said) = self.key("enroll", options).await;
-        assert!(done, "{said}");
-    }
-
-    /// Lets the chain reach a level, at which another signer signs.
-    fn other_signs(&self, level: u32) {
-        let bytes = preattestation(&self.key, level, 1);
-        self.chain.facts().level = level;
-        let signature = self.secret.sign(&bytes);
-        self.chain.inject(self.key.hash(), &bytes, &signature);
-    }
-
-    /// Lets the chain reach a level, and the cluster sign these messages for it.
-    async fn bake(&self, level: u32, kinds: &[Kind]) {
-        self.chain.facts().level = level;
-        for kind in kinds {
-            let bytes = consensus(self.key.curve(), *kind, CHAIN, level_round(level, 0), 0);
-            let signed = self.world.insist(&[1, 2, 3], &self.key, &bytes).await;
-            let signature = signed.signature();
-            if *kind == Kind::Preattestation {
-                self.chain.inject(self.key.hash(), &bytes, &signature);
-            }
-        }
-    }
-
-    async fn policy(&self) -> KeyPolicyReport {
-        let mut reports = self.world.cluster.key_reports(1).await.unwrap();
-        reports.remove(0).enrolled.unwrap()
-    }
-
-    /// Waits until the status of a node is as expected.
-    async fn status(&self, id: u64, fits: impl Fn(&Status) -> bool) -> Status {
-        let look = || async {
-            let status = self.world.cluster.status(id).await;
-            let status = status.map_err(|error| error.to_string())?;
-            match fits(&status) {
-                true => Ok(status),
-                false => Err(format!("{status:#?}")),
-            }
-        };
-        wait_for("the status", PATIENCE, look).await.unwrap()
-    }
-
-    /// Waits until `cluster status` and the page of each node have a text.
-    async fn shows(&self, text: &str) {
-        for id in 1..=3 {
-            let look = || async {
-                let (_, status) = self.world.said(id, &["cluster", "status"]).await;
-                let both = [status, self.get(id, "/").await.body];
-                let lacks = both.into_iter().find(|shown| !shown.contains(text));
-                lacks.map_or(Ok(()), Err)
-            };
-            wait_for(text, PATIENCE, look).await.unwrap();
-        }
-    }
-
-    async fn get(&self, id: u64, path: &str) -> raw::Answer {
-        raw::exchange(self.world.node(id).ports().ops, &raw::get(path)).await
-    }
-
-    /// Waits until the leader has looked several times. Each look ends before the next one begins.
-    async fn looked(&self) {
-        self.chain.asked(LOOK, 3).await;
-    }
-
-    async fn restart_all(&mut self) {
-        (1..=3).for_each(|id| self.world.kill(id));
-        (1..=3).for_each(|id| self.world.start(id));
-        self.world.ready().await;
-    }
-}
+use crate::world::{CHAIN, PATIENCE, level_round};
 
 #[tokio::test]
 async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
@@ -235,7 +100,7 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
         bakery.status(1, found).await;
         bakery.chain.facts().fault = Fault::Restarts;
         let (done, said) = bakery.world.said(1, &command).await;
-        assert!(!done && said.contains("--head URL"), "{said}");
+        assert!(!done && said.contains("must first stay silent"), "{said}");
         bakery.chain.facts().fault = Fault::None;
         let (done, said) = bakery.world.said(1, &command).await;
         let silent = format!("stays silent until level {}", level + 30);
@@ -253,11 +118,62 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     assert!(unchanged().await.contains("nothing to change"));
 
     // Without a finding, a baker need not wait for a broken octez-node.
-    assert!(bakery.key("disable", &[]).await.0);
     bakery.chain.facts().fault = Fault::Restarts;
+    assert!(unchanged().await.contains("nothing to change"));
+    assert!(bakery.key("disable", &[]).await.0);
     let (done, said) = bakery.key("enable", &[]).await;
     assert!(done && said.contains("signs immediately"), "{said}");
     bakery.bake(161, &[Kind::Preattestation]).await;
+    assert!(bakery.key("disable", &[]).await.0);
+    let (done, said) = bakery
+        .key("enable", &["--head", &Chain::at(170).await.head()])
+        .await;
+    assert!(
+        done && said.contains("200, but another signer would not be seen"),
+        "{said}"
+    );
+}
+
+#[tokio::test]
+async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
+    let mut bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
+    bakery.bake(100, Kind::ALL).await;
+    let backup = bakery.world.dir().join("backup.json");
+    fs::write(
+        &backup,
+        bakery.world.quorate(1, &["watermarks", "export"]).await,
+    )
+    .unwrap();
+    (1..=3).for_each(|id| bakery.world.kill(id));
+    let process = configure(4, bakery.world.dir());
+    let text = fs::read_to_string(process.config()).unwrap();
+    let settings = watching(&bakery.chain, 100, &text).settings;
+    fs::write(process.config(), settings).unwrap();
+    let member = process.run(&["init"]).await.unwrap();
+    let keys = bakery.world.node(1).data_dir().join("keys");
+    let new = NewNode::start_with_keys(process, member, &keys).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member])
+        .await;
+    let recover = [
+        "cluster",
+        "recover",
+        "--yes",
+        "--watermarks",
+        backup.to_str().unwrap(),
+    ];
+    let said = new.runs(&recover).await;
+    assert!(said.contains("from level 201"), "{said}");
+    bakery.looked().await;
+    bakery.other_signs(174);
+    let stopped = || async {
+        let status = new.runs(&["cluster", "status"]).await;
+        status
+            .starts_with("another signer uses your key")
+            .then_some(())
+            .ok_or(status)
+    };
+    wait_for("the finding", PATIENCE, stopped).await.unwrap();
 }
 
 #[tokio::test]
@@ -309,10 +225,36 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
         }
         bakery.bake(level + 1, Kind::ALL).await;
     }
-    // It still sees a real one.
+    // A head that is far too low refuses nothing, and one that is far too high hides nothing for long.
     chain.facts().fault = Fault::None;
-    bakery.looked().await;
+    for lie in [5, 1_000_000] {
+        chain.facts().level = lie;
+        for id in 1..=3 {
+            reports(
+                &bakery.world,
+                id,
+                &format!("quorate_chain_head_level {lie}"),
+            )
+            .await;
+        }
+        let next = preattestation(&bakery.key, 115, 0);
+        bakery
+            .world
+            .insist(&[1], &bakery.key, &next)
+            .await
+            .signature();
+    }
     assert_eq!(bakery.policy().await.generation, 1);
+    assert!(bakery.key("edit", &["--ballot", "yay"]).await.0);
+    bakery.looked().await;
+    chain.facts().level = 116;
+    reports(
+        &bakery.world,
+        bakery.world.leader().await,
+        "quorate_chain_head_level 116",
+    )
+    .await;
+    chain.asked(LOOK, 45).await;
     bakery.other_signs(120);
     bakery.shows("another signer uses your key").await;
 }

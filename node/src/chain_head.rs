@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use raft_store::command::Refusal;
+use raft_store::state::EnrolledKey;
 use tezos::message::ConsensusMessage;
-use tezos::{ChainId, Level};
+use tezos::{ChainId, Kind, Level, LevelRound};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::config::MINUTE;
 use crate::exit::ExitError;
 use crate::metrics::Metrics;
 use crate::octez_node::OctezNode;
 use crate::problems::Problems;
-use crate::witness::MINUTE;
 
 /// How far above the head a message may be. A synced octez-node is up to 90 seconds behind, which is 90
 /// levels on the fastest test networks.
@@ -63,13 +64,29 @@ impl ChainHead {
         }
     }
 
-    /// Returns a refusal if the message is for a level that the chain reaches much later.
+    /// Returns the level, if the octez-node was synced and on the right chain when it was last asked.
+    pub(crate) fn level(&self) -> Option<Level> {
+        self.0.borrow().map(|(_, level)| level)
+    }
+
+    /// Returns a refusal if the message is for a level that the chain reaches much later. If the key has
+    /// signed such a level already, the head is wrong.
     #[must_use]
-    pub fn refuses(&self, message: &ConsensusMessage) -> Option<Refusal> {
+    pub fn refuses(
+        &self,
+        message: &ConsensusMessage,
+        key: Option<&EnrolledKey>,
+    ) -> Option<Refusal> {
         let (chain, head) = (*self.0.borrow())?;
         let requested = message.level_round();
-        let last = head.get().saturating_add(LEVELS_MAX);
-        let is_refused = message.chain() == chain && requested.level.get() > last;
+        let is_above = |at: LevelRound| at.level.get() > head.get().saturating_add(LEVELS_MAX);
+        let watermarks = Kind::ALL
+            .iter()
+            .filter_map(|kind| key?.watermarks.get(&(chain, *kind)));
+        let mut granted = watermarks.filter(|watermark| watermark.granted().0.is_some());
+        let is_refused = message.chain() == chain
+            && is_above(requested)
+            && !granted.any(|watermark| is_above(watermark.level_round));
         is_refused.then_some(Refusal::AboveHead { requested, head })
     }
 }

@@ -7,9 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{Admin, status};
-use crate::config::HeartbeatUrl;
+use crate::config::{HeartbeatUrl, MINUTE};
 use crate::http_client::{self, describe};
-use crate::witness::MINUTE;
 
 /// The time limit for a request.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -27,7 +26,7 @@ pub(crate) async fn send(url: HeartbeatUrl, admin: Arc<Admin>) {
         }
         let problem = status(&admin).not_baking;
         match (std::mem::replace(&mut was_well, problem.is_none()), problem) {
-            (true, Some(problem)) => tracing::warn!("no more heartbeats: {problem}"),
+            (true, Some(problem)) => tracing::warn!("heartbeats stop: {problem}"),
             (false, None) => tracing::info!("all is well, so the heartbeats continue"),
             (true, None) | (false, Some(_)) => {}
         }

@@ -73,6 +73,10 @@ fn next_steps(status: &Status, health: &Health) -> Markup {
     let mut steps = status.warnings.clone();
     match status.me {
         Some(_) => {
+            steps.splice(
+                ..0,
+                status.keys.iter().filter_map(|key| key.problem.clone()),
+            );
             let failed = health.failed.iter();
             steps.extend(failed.map(|check| format!("this node is not ready: {}", why(*check))));
             steps.extend(status.advice());
@@ -148,7 +152,7 @@ fn keys(status: &Status, state: &StateRef<'_>, now_s: u64) -> Markup {
             @for today in &status.keys {
                 div.key {
                     p { code { (today.key) } }
-                    p.bad[today.problem.is_some()] { strong { (today.text) } }
+                    p.bad[today.problem.is_some()] { strong { (with_code(&today.text)) } }
                     @if let Some(key) = state.keys.get(&today.key) { (last_signed(state, (&today.key, key), now_s)) }
                 }
             }

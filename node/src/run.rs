@@ -254,7 +254,11 @@ fn watch_chain(admin: &Arc<Admin>, tasks: &mut JoinSet<()>) -> ChainHead {
     let (config, cluster, witness) = (&admin.config, &admin.cluster, &admin.witness);
     let head = ChainHead::default();
     witness.register(&admin.metrics, cluster.clone());
-    tasks.spawn(witness.clone().count(cluster.clone(), config.clone()));
+    tasks.spawn(
+        witness
+            .clone()
+            .count(cluster.clone(), config.clone(), head.clone()),
+    );
     tasks.spawn(admin::share_records(Arc::clone(admin)));
     if let Some(node) = &config.octez_node {
         let (metrics, problems) = (Arc::clone(&admin.metrics), admin.problems.clone());
@@ -263,7 +267,8 @@ fn watch_chain(admin: &Arc<Admin>, tasks: &mut JoinSet<()>) -> ChainHead {
             head.clone()
                 .watch(node.clone(), interval, metrics, problems),
         );
-        tasks.spawn(witness.clone().watch(cluster.clone(), node.clone(), times));
+        let mempool = (node.clone(), head.clone());
+        tasks.spawn(witness.clone().watch(cluster.clone(), mempool, times));
     }
     if let Some(url) = config.heartbeat_url.clone() {
         tasks.spawn(heartbeat::send(url, Arc::clone(admin)));

@@ -277,7 +277,11 @@ impl SignPath {
         allowed: AllowedConsensus,
         context: &mut RequestContext<'_>,
     ) -> Result<Reply, Failed> {
-        if let Some(refusal) = self.head.refuses(allowed.consensus()) {
+        let (message, key) = (allowed.consensus(), context.request.key());
+        let refusal = self
+            .head
+            .refuses(message, self.replica.state().keys.get(&key));
+        if let Some(refusal) = refusal {
             return Ok(context.refuse(refusal));
         }
         if let Some(reason) = self.cluster.lost_cluster_signs() {

@@ -23,9 +23,6 @@ use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
 pub(crate) use tally::Tally;
 pub use watching::Mempool;
 
-/// The number of `times.witness_interval` in a minute, at its default.
-pub(crate) const MINUTE: u32 = 12;
-
 /// What this node knows from the chain. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Witness(Arc<Inner>);
@@ -100,9 +97,9 @@ impl Witness {
 }
 
 impl Records {
-    /// Returns the number of pending denunciations for the baker of a key. They are not requested for a disabled one.
-    pub(crate) fn denunciations(&self, hash: PublicKeyHash, key: &EnrolledKey) -> u32 {
-        let tally = self.tallies.get(&hash).filter(|_| key.enabled);
+    /// Returns the number of pending denunciations for the baker of a key.
+    pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
+        let tally = self.tallies.get(&hash);
         tally.map_or(0, |tally| tally.denunciations)
     }
 

@@ -33,6 +33,8 @@ pub(super) enum Fault {
     NoMempool,
     /// Its head is a minute old.
     Lags,
+    /// Its head is an hour old.
+    Stuck,
 }
 
 #[derive(Default)]
@@ -208,7 +210,11 @@ impl Facts {
     }
 
     fn header(&self) -> Value {
-        let age_s = if self.fault == Fault::Lags { 60 } else { 0 };
+        let age_s = match self.fault {
+            Fault::Lags => 60,
+            Fault::Stuck => 3600,
+            _ => 0,
+        };
         let at_s = system_clock()().as_secs().cast_signed() - age_s;
         let chain = match self.fault {
             Fault::OtherChain => ChainId::MAINNET,

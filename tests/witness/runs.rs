@@ -14,8 +14,8 @@ use rand_chacha::ChaCha8Rng;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 use tokio::time::{Instant, interval, sleep};
 
+use super::bakery::{Bakery, LOOK, preattestation, store, watching};
 use super::chain::Chain;
-use super::{Bakery, LOOK, preattestation, store, watching};
 use crate::world::{CHAIN, CURVES, World, plan};
 
 /// The number of runs of each kind. With it, a look takes five sixths of a level, as on Mainnet. Without

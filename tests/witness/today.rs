@@ -4,7 +4,7 @@ use std::fs;
 
 use tezos::{Curve, Kind};
 
-use super::Bakery;
+use super::bakery::Bakery;
 use super::chain::{CYCLE, Fault};
 use crate::power::reports;
 use crate::world::{CHAIN, World, attestation, level_round};
@@ -143,9 +143,10 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     bakery.chain.facts().denunciations = 0;
     bakery.is_well().await;
 
-    // The machine of the baker and its octez-node is off.
-    bakery.chain.facts().fault = Fault::Restarts;
-    bakery.is_silent(leader, "no signature for").await;
+    // The octez-node is stuck, so the baker asks for nothing, and nothing counts as missed.
+    bakery.chain.facts().fault = Fault::Stuck;
+    bakery.is_silent(leader, ": no signature for").await;
+    bakery.shows("the octez-node is not synced").await;
     bakery.chain.facts().fault = Fault::None;
     bakery.bake(102, Kind::ALL).await;
     bakery.is_well().await;
@@ -155,6 +156,16 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
         bakery.world.kill(follower);
     }
     bakery.is_silent(leader, "no majority").await;
+}
+
+#[tokio::test]
+async fn a_companion_key_alone_does_not_bake() {
+    let bakery = Bakery::start(Curve::Bls12_381, 100, "").await;
+    bakery
+        .enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "companion"])
+        .await;
+    bakery.shows("its consensus key is not enabled").await;
+    assert_eq!(bakery.get(1, "/baking").await.status, 503);
 }
 
 #[tokio::test]

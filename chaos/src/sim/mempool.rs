@@ -47,6 +47,10 @@ impl Mempool for SimMempool {
         MAINNET
     }
 
+    fn level(&self) -> Option<Level> {
+        Some(Level::ZERO)
+    }
+
     /// It lies, so that the head protects nothing.
     async fn head(&self) -> Result<(Level, Duration), String> {
         Ok((Level::ZERO, Duration::ZERO))

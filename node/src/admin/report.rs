@@ -270,7 +270,12 @@ fn signing(admin: &Admin, status: &Status, recent: &Recent) -> Signing {
     if signing.title.starts_with("ready") && status.keys_without_signer() > 0 {
         signing = Signing::new(Outlook::Bad, "not ready to sign", status.summary());
     }
-    signing
+    // The chain knows of the time before this node started.
+    let problem = status.keys.iter().find_map(|key| key.problem.clone());
+    match problem.filter(|_| signing.title.starts_with("ready")) {
+        Some(problem) => Signing::new(Outlook::Bad, "your baker gets no signatures", problem),
+        None => signing,
+    }
 }
 
 /// Lists the problems that need an operator.

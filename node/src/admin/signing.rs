@@ -231,7 +231,9 @@ impl<'a> Evidence<'a> {
         let unsigned = self.recent.unsigned.values();
         let refused = unsigned.filter(|unsigned| {
             let is_consensus = !matches!(unsigned.kind, "operation" | "possession" | "stop_order");
-            unsigned.key == Some(key) && is_consensus && unsigned.age_s() < within_s
+            // The key was enabled since.
+            let is_current = unsigned.reason != "disabled" && unsigned.age_s() < within_s;
+            unsigned.key == Some(key) && is_consensus && is_current
         });
         refused.max_by_key(|unsigned| unsigned.at)
     }

@@ -9,13 +9,17 @@ use tezos::{Kind, Level, PublicKeyHash};
 
 use super::advice::duration;
 use super::signing::LEVEL_S;
-use crate::witness::{Finding, MINUTE, Records, Tally};
+use crate::config::MINUTE;
+use crate::witness::{Finding, Records, Tally};
 
 /// A baker that is on needs a signature within this number of minutes, unless it had no turn.
 const QUIET_MINUTES: u32 = 5;
 
-/// The chain counts a missed attestation two levels later.
-const COUNTED_S: u64 = 2 * LEVEL_S;
+/// The witness watches this number of levels before the first one. The head may be a minute old.
+const WATCHED: u32 = 40;
+
+/// No command leaves out this number of levels by default.
+const FAR: u32 = 200;
 
 /// What a key has done today: in this cycle, or since midnight UTC if no octez-node tells the cycle.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -69,7 +73,7 @@ impl Today<'_> {
             missed: tally.and_then(|tally| self.missed(tally)),
             blocks,
             blocks_due: tally.and_then(|tally| tally.blocks_missed?.checked_add(blocks)),
-            denunciations: self.records.denunciations(hash, key),
+            denunciations: self.records.denunciations(hash),
             other_signer: self.records.finding(hash, key).cloned(),
             problem: None,
         };
@@ -104,7 +108,7 @@ impl Today<'_> {
     /// Returns the number of missed attestations, unless the octez-node has been silent for minutes.
     fn missed(&self, tally: &Tally) -> Option<u32> {
         let missed = tally.missed?;
-        (self.now_s.saturating_sub(missed.at_s) < self.quiet_s()).then_some(missed.levels)
+        (self.now_s.saturating_sub(missed.at_s) < self.quiet_s() / 2).then_some(missed.levels)
     }
 
     fn quiet_s(&self) -> u64 {
@@ -120,16 +124,21 @@ impl Today<'_> {
         if head >= first || reached >= first {
             return None;
         }
-        let left_s = u64::from(first.get().saturating_sub(head.get())).saturating_mul(LEVEL_S);
+        let levels = first.get().saturating_sub(head.get());
+        let left_s = u64::from(levels).saturating_mul(LEVEL_S);
+        let left_s = left_s.saturating_sub(self.now_s.saturating_sub(tally?.head_at_s));
         let when = match left_s.div_ceil(60) {
-            1 => "a minute".to_owned(),
+            0 | 1 => "a minute".to_owned(),
             minutes => format!("{minutes} minutes"),
         };
-        let seen = match self.is_watched && key.kinds.contains(&Kind::Preattestation) {
-            true => "; no other signer seen so far",
-            false => "",
+        let more = match levels {
+            ..=WATCHED if self.is_watched && key.kinds.contains(&Kind::Preattestation) => {
+                "; no other signer seen so far"
+            }
+            FAR.. => "; if that level is wrong, lower it with `quorate key edit`",
+            _ => "",
         };
-        Some(format!("signs from level {first}, in about {when}{seen}"))
+        Some(format!("signs from level {first}, in about {when}{more}"))
     }
 
     /// Returns when a key last signed.
@@ -147,8 +156,11 @@ impl Today<'_> {
     /// Says that a key has signed nothing for minutes, unless the chain shows that it had no turn. A companion
     /// key signs only sometimes.
     fn quiet(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<String> {
-        if !key.enabled || key.role == KeyRole::Companion {
-            return None;
+        let bakes = |key: &EnrolledKey| key.enabled && key.role != KeyRole::Companion;
+        if !bakes(key) {
+            let is_alone = key.enabled && !self.state.keys.values().any(bakes);
+            return is_alone
+                .then(|| "its consensus key is not enabled; see `quorate key list`".to_owned());
         }
         let tally = self.records.tallies.get(&hash);
         let delegate = tally.and_then(|tally| tally.delegate);
@@ -161,9 +173,11 @@ impl Today<'_> {
         let signed_at_s = signed_at_s.max();
         let since_s = signed_at_s.unwrap_or(key.chains_at_s);
         let quiet_s = self.now_s.saturating_sub(since_s);
+        // The chain needs that long to count the last attestation as missed.
+        let counted_s = self.interval.saturating_mul(3).as_secs();
         let what = match tally.filter(|tally| self.missed(tally).is_some()) {
             _ if quiet_s < self.quiet_s() => return None,
-            Some(tally) if tally.missed_after_s > since_s.saturating_add(self.counted_s()) => {
+            Some(tally) if tally.missed_after_s > since_s.saturating_add(counted_s) => {
                 "attestations are missed, and there is no signature"
             }
             None if signed_at_s.is_some() => "no signature",
@@ -171,13 +185,9 @@ impl Today<'_> {
         };
         let advice = match self.waits(key, tally) {
             Some(waits) => format!("it {waits}"),
-            None => "check that your baker runs and uses the address of this cluster".to_owned(),
+            None => "check that your baker runs and uses this cluster, or disable a key that it no longer needs".to_owned(),
         };
         Some(format!("{what} for {}; {advice}", duration(quiet_s)))
-    }
-
-    fn counted_s(&self) -> u64 {
-        COUNTED_S.min(self.quiet_s() / 20)
     }
 }
 

@@ -8,6 +8,7 @@ mod changes;
 pub(super) mod invite;
 pub(super) mod join;
 pub(super) mod keys;
+mod old_node;
 mod place;
 mod recover;
 mod secrets;

@@ -10,10 +10,11 @@ use raft_store::state_machine::StateRef;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::tally::{Day, Tally};
-use super::{MINUTE, Witness};
+use super::Witness;
+use super::tally::{Count, Day, Tally};
+use crate::chain_head::ChainHead;
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::{Config, MINUTE};
 use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::Position;
 
@@ -59,7 +60,7 @@ struct Poll<'a> {
 
 impl Witness {
     /// Updates the tallies while this node leads. Runs until it is aborted.
-    pub(crate) async fn count(self, cluster: Cluster, config: Config) {
+    pub(crate) async fn count(self, cluster: Cluster, config: Config, head: ChainHead) {
         let (started_s, node) = (cluster.now().as_secs(), config.octez_node.as_ref());
         let minute = config.times.witness_interval.saturating_mul(MINUTE);
         let mut answers = BTreeMap::<PublicKeyHash, Answers>::new();
@@ -76,7 +77,10 @@ impl Witness {
             let is_due = polled.is_none_or(|at| at.elapsed() >= minute)
                 || hashes.iter().any(|hash| !answers.contains_key(hash));
             let mut poll = None;
-            if let Some(node) = node.filter(|_| is_due && !hashes.is_empty()) {
+            // An octez-node that is stuck would say for days that nothing was missed.
+            if let Some(node) =
+                node.filter(|_| is_due && !hashes.is_empty() && head.level().is_some())
+            {
                 polled = Some(Instant::now());
                 poll = node.position().await.ok().map(|position| Poll {
                     node,
@@ -173,8 +177,16 @@ impl Poll<'_> {
         let was_silent = tally.head.zip(signed.first_level);
         let was_silent =
             was_silent.is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINAL));
-        tally.head = Some(level);
+        if !tally.set_head(level, self.now_s) {
+            return 0;
+        }
         tally.set_cycle(cycle, level.get().saturating_sub(cycle_position));
+        // Also for a disabled key, because a denunciation may follow a finding.
+        if let Some(delegate) = tally.delegate
+            && let Ok(count) = self.node.denunciations(delegate).await
+        {
+            tally.denunciations = count;
+        }
         if !signed.bakes {
             // The figure would get older and older.
             tally.missed = None;
@@ -197,9 +209,6 @@ impl Poll<'_> {
         let Some(delegate) = tally.delegate else {
             return 0;
         };
-        if let Ok(count) = self.node.denunciations(delegate).await {
-            tally.denunciations = count;
-        }
         let missed = self.node.missed_levels(delegate).await;
         let new = missed.map_or(0, |levels| tally.set_missed(levels, self.now_s));
         if was_silent { 0 } else { new }
@@ -230,8 +239,18 @@ impl Poll<'_> {
             let rights = self.node.baking_rights(signed.hash, answers.cycle).await;
             (answers.due, answers.rights_in) = (rights.ok(), RETRY_MINUTES);
         }
-        if answers.due.is_some() {
-            tally.blocks_missed.get_or_insert(0);
+        match (&answers.due, tally.blocks_missed) {
+            (None, _) => tally.blocks_missed = None,
+            (Some(_), None) => {
+                let Position {
+                    level,
+                    cycle_position,
+                    ..
+                } = self.position;
+                tally.blocks = Count::from(level.get().saturating_sub(cycle_position));
+                tally.blocks_missed = Some(0);
+            }
+            (Some(_), Some(_)) => {}
         }
         let due = answers.due.iter().flatten();
         let levels: BTreeSet<Level> = due.chain(&signed.blocks).copied().collect();

@@ -49,7 +49,7 @@ impl Collector for WitnessMetrics {
             let finding = records.finding(*hash, key);
             let level = finding.map_or(0, |finding| finding.level.get());
             levels.get_or_create(&label(*hash)).set(level.into());
-            let count = records.denunciations(*hash, key);
+            let count = records.denunciations(*hash);
             denounced.get_or_create(&label(*hash)).set(count.into());
         }
         let mut encode = |name, help, metric: &dyn EncodeMetric| {

@@ -23,6 +23,8 @@ pub(crate) struct Tally {
     pub(crate) delegate: Option<PublicKeyHash>,
     /// The head of the chain when it was last asked.
     pub(crate) head: Option<Level>,
+    /// When that was, in seconds since 1970.
+    pub(crate) head_at_s: u64,
     /// The last answer about the delegate.
     pub(crate) missed: Option<Missed>,
     /// The number of its pending denunciations.
@@ -58,7 +60,15 @@ pub(crate) struct Missed {
 
 const DAY_S: u64 = 86_400;
 
+/// Longer than a synced octez-node lags. After that, the higher head was wrong.
+const LAG_MAX_S: u64 = 120;
+
 impl Count {
+    /// Starts to count at this level.
+    pub(super) const fn from(next: u32) -> Self {
+        Self { count: 0, next }
+    }
+
     /// Counts those of these rising levels that are new.
     pub(super) fn add(&mut self, levels: &[Level]) {
         levels.iter().for_each(|level| self.pass(*level, true));
@@ -85,34 +95,46 @@ impl Tally {
             blocks_missed: None,
             delegate: None,
             head: None,
+            head_at_s: 0,
             missed: None,
             denunciations: 0,
             missed_after_s: 0,
         }
     }
 
-    /// Starts again at midnight UTC, unless the cycles are known.
+    /// Starts again at midnight UTC. If the cycle is known, that needs a day without an answer from the chain.
     pub(super) fn set_time(&mut self, now_s: u64) {
         let today = now_s / DAY_S;
-        if matches!(self.day, Day::Date(day) if day < today) {
-            (self.day, self.is_partial) = (Day::Date(today), false);
+        let is_over = match self.day {
+            Day::Date(day) => day < today,
+            Day::Cycle(_) => now_s.saturating_sub(self.head_at_s) > DAY_S,
+        };
+        if is_over {
+            self.is_partial = matches!(self.day, Day::Cycle(_));
+            (self.day, self.blocks_missed, self.denunciations) = (Day::Date(today), None, 0);
             (self.attestations.count, self.blocks.count) = (0, 0);
         }
     }
 
+    /// Takes the head of the chain. Returns false if the octez-node lags behind the one of the last leader.
+    pub(super) fn set_head(&mut self, head: Level, now_s: u64) -> bool {
+        let is_recent = now_s.saturating_sub(self.head_at_s) < LAG_MAX_S;
+        let lags = is_recent && Some(head) < self.head;
+        if !lags {
+            (self.head, self.head_at_s) = (Some(head), now_s);
+        }
+        !lags
+    }
+
     /// Starts again if this is another cycle. `first` is its first level.
     pub(super) fn set_cycle(&mut self, cycle: u32, first: u32) {
-        let again = Count {
-            count: 0,
-            next: first,
-        };
         match self.day {
             Day::Cycle(before) if before == cycle => return,
             Day::Cycle(_) => self.is_partial = false,
             // The nodes remember only the last levels, and the count may go further back.
             Day::Date(_) => self.is_partial |= self.attestations.count > GRANTED_LEVELS_MAX.into(),
         }
-        (self.attestations, self.blocks) = (again, again);
+        (self.attestations, self.blocks) = (Count::from(first), Count::from(first));
         (self.day, self.blocks_missed) = (Day::Cycle(cycle), None);
         if let Some(missed) = &mut self.missed {
             missed.levels = 0;
@@ -162,6 +184,18 @@ mod tests {
             tally.attestations.add(&levels(1..=last));
             assert_eq!(tally.attestations.count, count);
         }
+    }
+
+    #[test]
+    fn a_head_counts_unless_it_lags_or_is_a_day_old() {
+        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
+        for (head, now_s, counts) in [(100, 10, true), (99, 70, false), (99, 130, true)] {
+            assert_eq!(tally.set_head(Level::new(head).unwrap(), now_s), counts);
+        }
+        tally.set_cycle(7, 90);
+        tally.attestations.add(&levels(90..99));
+        tally.set_time(DAY_S + 131);
+        assert_eq!((tally.day, tally.attestations.count), (Day::Date(1), 0));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! Two bakers that are in sync sign the same bytes. So the other signer shows only where this cluster is
 //! silent: the leader looks at each interval while a key signs nothing, and once a minute while it signs.
+//! After an hour without a signature, the key is not in use, and once a minute is enough too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +15,18 @@ use raft_store::state::EnrolledKey;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{Finding, MINUTE, Witness, rule};
+use super::{Finding, Witness, rule};
+use crate::chain_head::ChainHead;
 use crate::cluster::{Cluster, after};
-use crate::config::Times;
+use crate::config::{MINUTE, Times};
 use crate::octez_node::OctezNode;
 use crate::octez_node::mempool::Pending;
 
 /// After this number of looks without its own last preattestation, the cluster would not see another one.
 const UNSEEN_MAX: u32 = 10;
+
+/// After this number of intervals, every synced head is newer than the start of the watch.
+const HEAD_AGE_MAX: u32 = 3 * MINUTE;
 
 /// The time of a block has whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
@@ -30,6 +35,9 @@ const ROUNDING: Duration = Duration::from_secs(1);
 pub trait Mempool: Sync {
     /// Returns its chain.
     fn chain(&self) -> ChainId;
+
+    /// Returns its level of the last minute without a request, if it follows the chain.
+    fn level(&self) -> Option<Level>;
 
     /// Returns the level of the head, and its age.
     fn head(&self) -> impl Future<Output = Result<(Level, Duration), String>> + Send;
@@ -41,17 +49,21 @@ pub trait Mempool: Sync {
     ) -> impl Future<Output = Result<Vec<Pending>, String>> + Send;
 }
 
-impl Mempool for OctezNode {
+impl Mempool for (OctezNode, ChainHead) {
     fn chain(&self) -> ChainId {
-        self.chain()
+        self.0.chain()
+    }
+
+    fn level(&self) -> Option<Level> {
+        self.1.level()
     }
 
     async fn head(&self) -> Result<(Level, Duration), String> {
-        self.head_and_age().await.map_err(|error| error.problem())
+        self.0.head_and_age().await.map_err(|error| error.problem())
     }
 
     async fn preattestations(&self, key: PublicKeyHash) -> Result<Vec<Pending>, String> {
-        self.pending(key).await.map_err(|error| error.problem())
+        self.0.pending(key).await.map_err(|error| error.problem())
     }
 }
 
@@ -64,7 +76,9 @@ struct Watched {
     head: Option<Level>,
     /// The watermark at the last interval.
     watermark: Option<LevelRound>,
-    /// The intervals since the last look for an own preattestation.
+    /// The intervals since it last moved.
+    still: u32,
+    /// The intervals since the last of the looks that come once a minute.
     intervals: u32,
     /// How many of these looks in a row were in vain.
     unseen: u32,
@@ -88,11 +102,20 @@ impl Witness {
             update_keys(&mut watched, replica, mempool.chain());
             find_heads(&mut watched, &mempool).await;
             for (hash, one) in &mut watched {
+                // A head that was forged too high must not hide the other signer permanently.
+                if one.since.elapsed() > times.witness_interval.saturating_mul(HEAD_AGE_MAX) {
+                    one.head = one
+                        .head
+                        .map(|head| head.min(mempool.level().unwrap_or(head)));
+                }
                 if let Some(pending) = one.look(*hash, replica, &mempool).await {
                     self.judge((*hash, one), &pending, &cluster, &times).await;
                 }
             }
             let blind = watched.iter().find_map(|(hash, one)| one.blind(*hash));
+            let is_behind = !watched.is_empty() && mempool.level().is_none();
+            let blind =
+                blind.or_else(|| is_behind.then(|| "the octez-node is not synced".to_owned()));
             let before = std::mem::replace(&mut *self.0.blind.lock(), blind.clone());
             if let (None, Some(reason)) = (before, blind) {
                 tracing::warn!("another signer would not be seen: {reason}");
@@ -164,6 +187,7 @@ fn update_keys(watched: &mut BTreeMap<PublicKeyHash, Watched>, replica: &Replica
             since: Instant::now(),
             head: None,
             watermark: rule::watermark(key, chain).map(|watermark| watermark.level_round),
+            still: 0,
             intervals: 0,
             unseen: 0,
             error: None,
@@ -207,14 +231,20 @@ impl Watched {
         let has_granted = watermark.is_some_and(|watermark| watermark.granted().0.is_some());
         let signs = std::mem::replace(&mut self.watermark, now) != now && has_granted;
         self.intervals = self.intervals.saturating_add(1);
-        if signs && self.intervals < MINUTE {
-            return None;
+        self.still = if signs {
+            0
+        } else {
+            self.still.saturating_add(1)
+        };
+        if signs || self.still > 60 * MINUTE {
+            if self.intervals < MINUTE {
+                return None;
+            }
+            self.intervals = 0;
         }
         let answer = mempool.preattestations(hash).await;
         self.error = answer.as_ref().err().cloned();
-        if signs {
-            (self.intervals, self.unseen) = (0, self.unseen.saturating_add(1));
-        }
+        self.unseen = self.unseen.saturating_add(signs.into());
         let pending = answer.ok()?;
         let mut messages = pending.iter().map(|one| &one.message);
         if messages.any(|message| rule::is_last_granted(&key, message)) {

@@ -17,9 +17,11 @@ pub(super) async fn check_baker(
 ) -> Result<(), ExitError> {
     let Some(chain) = chain else { return Ok(()) };
     let keys = Baker::ask(chain, Some(address), None).await?.hashes();
-    let reports = machine.node()?.keys().await.into_iter();
-    let enrolled = reports.flat_map(|reports| reports.keys);
-    let enrolled: Vec<_> = enrolled.filter(|key| key.enrolled.is_some()).collect();
+    if !machine.has_node() {
+        return Ok(());
+    }
+    let mut enrolled = machine.node()?.keys().await?.keys;
+    enrolled.retain(|key| key.enrolled.is_some());
     let signs_for_it = enrolled
         .iter()
         .any(|key| keys.contains(&key.public_key_hash));

@@ -174,13 +174,10 @@ impl Enable {
             let question = format!("Sign with {key} again? No other signer may use this key.");
             output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes)?;
             // After the question, because it may have been open for long.
-            let silence = match enrolled.enabled {
-                true => None,
-                false => Silence::find((file, &node), head.as_ref(), &[key]).await?,
-            };
-            if let Some(silence) = silence {
-                let chains = silence.chains(enrolled, &enrolled.chains, true);
-                let text = silence.describe(key, &chains);
+            if !enrolled.enabled {
+                let silence = Silence::find(file, &node, head.as_ref()).await?;
+                let mut chains = enrolled.chains.clone();
+                let text = silence.begin(key, enrolled, &mut chains)?;
                 if chains != enrolled.chains {
                     let edit = Box::new(KeyEdit {
                         chains: Some(chains),

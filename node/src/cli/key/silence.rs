@@ -1,93 +1,129 @@
 //! Keeps a key silent for some levels when it is enabled again. Another signer may have signed while it was
 //! disabled, and one that still runs is found in these levels.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use raft_store::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
-use super::super::output;
 use super::enroll::first_level;
 use crate::admin::{AdminClient, KeyPolicyReport};
 use crate::config::Config;
 use crate::exit::ExitError;
 use crate::octez_node::OctezNode;
 
-/// The first level after the silent ones.
-#[derive(Clone, Copy, Debug)]
+/// What is known for the silent levels.
+#[derive(Debug)]
 pub(super) struct Silence {
-    chain: ChainId,
-    first: Level,
+    /// The chain of the octez-node.
+    chain: Option<ChainId>,
+    /// The first level after the silent ones, or why it is unknown.
+    first: Result<Level, String>,
+    /// Why the octez-node of the configuration cannot watch them.
+    unwatched: Option<String>,
+    /// The keys that another signer has used, and where.
+    stopped: BTreeMap<PublicKeyHash, ChainId>,
 }
 
 impl Silence {
-    /// Asks the octez-node of `--head`, or that of the configuration. Returns `None` if the configuration has
-    /// none that answers, so that a baker can sign again without it.
+    /// Asks the octez-node of `--head`, or that of the configuration.
     ///
     /// # Errors
-    /// Returns an error if `head` does not answer, or if one of the keys that are `enabled` needs the silence.
+    /// Returns an error if `head` or the node does not answer.
     pub(super) async fn find(
-        (file, node): (&Path, &AdminClient),
+        file: &Path,
+        node: &AdminClient,
         head: Option<&OctezNode>,
-        enabled: &[PublicKeyHash],
-    ) -> Result<Option<Self>, ExitError> {
-        let configured = Config::load(file)?.octez_node;
-        let problem = match head.or(configured.as_ref()) {
-            None => "there is no `octez_node` in node.toml".to_owned(),
-            Some(octez_node) => match first_level(octez_node).await {
-                Ok((chain, first)) => return Ok(Some(Self { chain, first })),
-                Err(error) if head.is_some() => return Err(ExitError::failed(error.problem())),
-                Err(error) => error.problem(),
-            },
+    ) -> Result<Self, ExitError> {
+        let ask = async |octez_node| {
+            let answer = first_level(octez_node).await;
+            answer.map(|(_, first)| first).map_err(|it| it.problem())
         };
-        let mut keys = node.status().await?.keys.into_iter();
-        let stopped = keys.find(|key| key.other_signer.is_some() && enabled.contains(&key.key));
-        if let Some(key) = stopped.map(|key| key.key) {
+        let configured = Config::load(file)?.octez_node;
+        let mut first = match &configured {
+            Some(octez_node) => ask(octez_node).await,
+            None => Err("there is no `octez_node` in node.toml".to_owned()),
+        };
+        let unwatched = first.clone().err();
+        if let Some(head) = head {
+            first = Ok(ask(head).await.map_err(ExitError::failed)?);
+        }
+        let keys = node.status().await?.keys.into_iter();
+        let stopped = keys.filter_map(|key| Some((key.key, key.other_signer?.chain)));
+        Ok(Self {
+            chain: head.or(configured.as_ref()).map(OctezNode::chain),
+            stopped: stopped.collect(),
+            first,
+            unwatched,
+        })
+    }
+
+    /// Raises the first level of a key that is about to be enabled. Returns what to tell the operator.
+    ///
+    /// # Errors
+    /// Returns an error if another signer has used the key, and it would sign immediately. Without a finding, a
+    /// baker can sign again while the octez-node is down.
+    pub(super) fn begin(
+        &self,
+        key: PublicKeyHash,
+        now: &KeyPolicyReport,
+        chains: &mut Chains,
+    ) -> Result<String, ExitError> {
+        let silent = self.first.clone().and_then(|first| {
+            let level = self.level(now, chains);
+            let level = level.ok_or("the key is not only for the chain of the octez-node")?;
+            *level = first.max(*level);
+            Ok(*level)
+        });
+        let stopped = self.stopped.get(&key);
+        if let Some(chain) = stopped.filter(|it| silent.is_err() || self.chain != Some(**it)) {
+            let why = silent
+                .err()
+                .unwrap_or_else(|| "the octez-node is on another chain".to_owned());
             return Err(ExitError::failed(format!(
-                "another signer has used {key}, and the level of the chain is unknown: {problem}. Start the \
-                 octez-node, or run `quorate key enable {key} --head URL` with another one\nnothing was changed"
+                "another signer has used {key}, so it must first stay silent on {chain}, but {why}. Start the \
+                 octez-node, or run `quorate key enable {key} --head {chain}=URL` with another one\nnothing was changed"
             )));
         }
-        if !enabled.is_empty() {
-            output::note(&format!(
-                "warning: the key signs immediately, without first looking for another signer: {problem}"
-            ));
-        }
-        Ok(None)
-    }
-
-    /// Returns the `wanted` chains with the first level that a key needs. Unless the command `enables` it, it only
-    /// keeps the silent levels that it has.
-    pub(super) fn chains(self, now: &KeyPolicyReport, wanted: &Chains, enables: bool) -> Chains {
-        let has = now.chains.first_level(self.chain).unwrap_or(Level::ZERO);
-        let lowest = if enables {
-            self.first
-        } else {
-            has.min(self.first)
-        };
-        let mut chains = wanted.clone();
-        let first = match &mut chains {
-            Chains::Listed(levels) => levels.get_mut(&self.chain),
-            // One level is for all chains, so it would stop the others.
-            Chains::Any { .. } if now.watermarks.iter().any(|it| it.chain != self.chain) => None,
-            Chains::Any { first_level } => Some(first_level),
-        };
-        if let Some(first) = first {
-            *first = lowest.max(*first);
-        }
-        chains
-    }
-
-    /// Says when a key with these chains signs.
-    pub(super) fn describe(self, key: PublicKeyHash, chains: &Chains) -> String {
-        let chain = self.chain;
-        match chains.first_level(chain).filter(|it| *it >= self.first) {
-            Some(first) => format!(
+        Ok(match (silent, &self.unwatched) {
+            (Ok(first), None) => format!(
                 "{key} stays silent until level {first}. If another signer still uses it, it is disabled again"
             ),
-            None => format!(
-                "warning: {key} signs immediately, without first looking for another signer: it is not a key for {chain} alone"
+            (Ok(first), Some(why)) => format!(
+                "warning: {key} stays silent until level {first}, but another signer would not be seen: {why}"
             ),
+            (Err(why), _) => format!(
+                "warning: {key} signs immediately, without first looking for another signer: {why}"
+            ),
+        })
+    }
+
+    /// Keeps the first level that a key has, as far as it is one of the silent levels or before them. Returns
+    /// what to tell the operator.
+    pub(super) fn keep(
+        &self,
+        key: PublicKeyHash,
+        now: &KeyPolicyReport,
+        chains: &mut Chains,
+    ) -> Option<String> {
+        let has = now.chains.first_level(self.chain?)?;
+        let lowest = self.first.as_ref().map_or(has, |first| has.min(*first));
+        let level = self.level(now, chains).filter(|level| **level < lowest)?;
+        *level = lowest;
+        Some(format!(
+            "{key} gets or keeps the first level {lowest}; `quorate key edit` can lower it further"
+        ))
+    }
+
+    /// Returns the first level on the chain of the octez-node.
+    fn level<'a>(&self, now: &KeyPolicyReport, chains: &'a mut Chains) -> Option<&'a mut Level> {
+        let chain = self.chain?;
+        match chains {
+            Chains::Listed(levels) => levels.get_mut(&chain),
+            // One level is for all chains, so it would stop the others.
+            Chains::Any { .. } if now.watermarks.iter().any(|it| it.chain != chain) => None,
+            Chains::Any { first_level } => Some(first_level),
         }
     }
 }

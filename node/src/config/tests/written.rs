@@ -76,6 +76,7 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
         "heartbeat_url = 'hc-ping.com/Tr0ub4dor'",
         "heartbeat_url = 'curl https://hc-ping.com/Tr0ub4dor'",
         "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor > /dev/null'",
+        "heartbeat_url = 'https://hc-ping.com/...'",
         "password = 'x$Tr0ub4dor'",
     ] {
         let error = parse(&format!("{line}\n{GOOD}")).unwrap_err().to_string();
