@@ -225,8 +225,16 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
         }
         bakery.bake(level + 1, Kind::ALL).await;
     }
-    // A head that is far too low refuses nothing, and one that is far too high hides nothing for long.
-    chain.facts().fault = Fault::None;
+    assert_eq!(bakery.policy().await.generation, 1);
+}
+
+/// A head that is far too low refuses nothing, and one that is far too high hides nothing for long.
+#[tokio::test]
+async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
+    let bakery = Bakery::start(Curve::Ed25519, 114, "").await;
+    let chain = &bakery.chain;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=101")]).await;
+    bakery.bake(114, Kind::ALL).await;
     for lie in [5, 1_000_000] {
         chain.facts().level = lie;
         for id in 1..=3 {
