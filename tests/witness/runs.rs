@@ -255,7 +255,7 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
     bakery.enroll(&["--chain", &format!("{CHAIN}=900")]).await;
     let level_time = Duration::from_millis(120);
     let (mut levels, mut dice) = (interval(level_time), ChaCha8Rng::seed_from_u64(4));
-    let count = if env::var(RUNS).is_ok() { 400 } else { 60 };
+    let count = if env::var(RUNS).is_ok() { 400 } else { 100 };
     // The nodes first learn how fast the chain is.
     for (turns, count) in [
         (None, 30),
