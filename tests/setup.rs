@@ -93,6 +93,9 @@ fn three_commands_make_a_cluster() {
         served.contains(&site.real("server n2 10.0.0.2:6732 check port 7201")),
         "{served}"
     );
+    site.write(5, "haproxy.cfg", &served);
+    site.sh(5, "PATH=$PATH:/usr/sbin haproxy -c -f haproxy.cfg")
+        .unwrap();
     assert_eq!(
         site.sh(1, "grep -rl $SECRET ../*/data ../*/node.*"),
         Err(String::new())

@@ -18,7 +18,7 @@ pub(crate) fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
 
 /// Returns the whole configuration of HAProxy. That for nodes with HTTPS would need their certificates.
 pub(crate) fn haproxy(config: &Config, hosts: &[(String, &str)]) -> Option<String> {
-    let is_server = |line: &&str| line.starts_with("    server ");
+    let is_server = |line: &&str| line.contains(" check port ");
     let lines = lines(config, hosts);
     let servers = lines.iter().map(String::as_str).filter(is_server);
     let others = HAPROXY.lines().skip(1).filter(|line| !is_server(line));
