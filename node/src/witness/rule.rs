@@ -1,8 +1,8 @@
 //! Decides whether a preattestation proves that another signer has the key. These functions are pure.
 //!
 //! A signature leaves the cluster only after a majority has stored its watermark, and watermarks never go
-//! down. So in a confirmed state, everything that this cluster has signed is at or below the watermark. Only
-//! somebody with the secret key can make a valid signature of anything else.
+//! down. So in a confirmed state, everything that this cluster has signed is at or below the watermark. A valid
+//! signature of anything else needs the secret key.
 
 use std::cmp::Ordering;
 
