@@ -262,8 +262,6 @@ impl Host {
             self.environment.mempool.clone(),
         ));
         let stop = tokio::select! {
-            // In this order, so that a simulation takes the same path every time.
-            biased;
             stop = cluster.must_stop() => stop,
             () = cluster.left() => {
                 drain.run(&cluster).await;

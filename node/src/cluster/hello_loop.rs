@@ -29,8 +29,6 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
     let mut capabilities = inner.capabilities.subscribe();
     loop {
         tokio::select! {
-            // In this order, so that a simulation takes the same path every time.
-            biased;
             // The sender is part of `inner`, so it exists as long as this loop.
             _ = capabilities.changed() => last.clear(),
             _ = tick.tick() => {}

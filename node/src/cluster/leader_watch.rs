@@ -38,8 +38,6 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
             return;
         };
         let has_ended = tokio::select! {
-            // In this order, so that a simulation takes the same path every time.
-            biased;
             has_ended = inner.has_ended(leader) => has_ended,
             _ = view.wait_for(|view| view.leader != Some(leader)) => continue,
         };

@@ -267,8 +267,6 @@ pub(super) async fn watch(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
             return;
         }
         tokio::select! {
-            // In this order, so that a simulation takes the same path every time.
-            biased;
             changed = server.changed() => is_closed = changed.is_err(),
             _ = peers.changed() => {}
             _ = tick.tick() => {}

@@ -35,8 +35,8 @@ use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::member::Fingerprint;
 use raft_store::replica::{Clock, Replica};
-use raft_store::runtime::watch;
 use tezos::PublicKeyHash;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 

@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 use raft_store::audit::Auditor;
 use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::replica::{Clock, Replica};
-use raft_store::runtime::{watch, within};
+use raft_store::runtime::within;
 use raft_store::state_machine::{Raft, StateMachine, run_blocking};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

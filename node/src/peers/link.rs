@@ -271,8 +271,6 @@ impl RaftNetworkV2<Types> for Link {
             option.hard_ttl().max(SNAPSHOT_TIMEOUT),
         );
         tokio::select! {
-            // In this order, so that a simulation takes the same path every time.
-            biased;
             closed = cancel => Err(closed.into()),
             response = sent => {
                 let Response::Snapshot(response) = response? else {

@@ -32,8 +32,6 @@ pub async fn watch(
         capabilities.power = *power.borrow();
         cluster.set_capabilities(capabilities);
         tokio::select! {
-            // In this order, so that a simulation takes the same path every time.
-            biased;
             () = sleep(interval) => {}
             // The keyring exists as long as this task.
             _ = changes.changed() => {}

@@ -88,7 +88,7 @@ impl Forwarder {
                 .await
         };
         tokio::select! {
-            // In this order, so that a simulation takes the same path every time.
+            // A reply that is already there must not be dropped.
             biased;
             forwarded = forwarded => forwarded.unwrap_or_else(|error| {
                 tracing::debug!(%error, "could not forward a request");

@@ -4,13 +4,12 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-use openraft::async_runtime as rt;
+use openraft::OptionalSend;
 use openraft::async_runtime::AsyncRuntime;
-use openraft::{OptionalSend, OptionalSync};
 use openraft_rt_tokio::TokioRuntime;
 use rand_chacha::ChaCha8Rng;
 
-use super::{random, spawn, watch};
+use super::{random, spawn};
 
 /// The runtime in [`Types`](crate::types::Types).
 #[derive(Debug)]
@@ -26,7 +25,7 @@ impl AsyncRuntime for Runtime {
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = ChaCha8Rng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = Watch;
+    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
@@ -85,60 +84,6 @@ impl AsyncRuntime for Runtime {
         T: Send + 'static,
     {
         TokioRuntime::spawn_blocking(work)
-    }
-}
-
-/// [`watch`] for openraft.
-#[derive(Debug)]
-pub struct Watch;
-
-impl rt::Watch for Watch {
-    type Sender<T: OptionalSend + OptionalSync> = watch::Sender<T>;
-    type Receiver<T: OptionalSend + OptionalSync> = watch::Receiver<T>;
-    type Ref<'a, T: OptionalSend + 'a> = watch::Ref<'a, T>;
-
-    fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Self::Sender<T>, Self::Receiver<T>) {
-        let sender = watch::Sender::new(init);
-        let receiver = sender.subscribe();
-        (sender, receiver)
-    }
-}
-
-impl<T: OptionalSend + OptionalSync> rt::WatchSender<Watch, T> for watch::Sender<T> {
-    fn send(&self, value: T) -> Result<(), rt::watch::SendError<T>> {
-        self.send(value)
-            .map_err(|unseen| rt::watch::SendError(unseen.0))
-    }
-
-    fn send_if_modified<F>(&self, modify: F) -> bool
-    where
-        F: FnOnce(&mut T) -> bool,
-    {
-        self.send_if_modified(modify)
-    }
-
-    fn borrow_watched(&self) -> watch::Ref<'_, T> {
-        self.borrow()
-    }
-
-    fn subscribe(&self) -> watch::Receiver<T> {
-        self.subscribe()
-    }
-}
-
-impl<T: OptionalSend + OptionalSync> rt::WatchReceiver<Watch, T> for watch::Receiver<T> {
-    async fn changed(&mut self) -> Result<(), rt::watch::RecvError> {
-        Self::changed(self)
-            .await
-            .map_err(|_closed| rt::watch::RecvError(()))
-    }
-
-    fn borrow_watched(&self) -> watch::Ref<'_, T> {
-        self.borrow()
-    }
-
-    fn borrow_and_update(&mut self) -> watch::Ref<'_, T> {
-        Self::borrow_and_update(self)
     }
 }
 

@@ -116,6 +116,7 @@ fn run(seed: u64, signer: &TestSigner) -> ([Signature; 2], Vec<String>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
+        .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()))
         .build()
         .unwrap();
     let world = Arc::new(World::default());
