@@ -35,11 +35,9 @@ use openraft::{
 };
 use raft_store::{
     audit::Auditor,
-    codec,
     command::{Action, OperatorCommand as StoredCommand, Proposal},
     data_dir::{DataDir, DataDirError},
-    database::StateContent,
-    types::{Entry, EntryPayload, LogId, Vote},
+    types::{Entry, EntryPayload, LogId, SnapshotMeta, Vote},
 };
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -76,8 +74,8 @@ fn entry(term: u64, index: u64) -> Entry {
     Entry::new(id(term, index), EntryPayload::Normal(proposal))
 }
 
-/// Runs a store until the power is cut. Does nothing unless another test has started it. Purges and
-/// applies entries like a node, and prints each acknowledged vote and entry.
+/// Runs a store until the power is cut. Does nothing unless another test has started it. Takes snapshots
+/// and purges like a node, and prints each acknowledged vote and entry.
 #[tokio::test]
 async fn child() {
     let Ok(directory) = env::var(DIRECTORY) else {
@@ -94,7 +92,7 @@ async fn child() {
     if job == "open" {
         return;
     }
-    let (mut log, state) = opened.open_store(&Auditor::default()).unwrap_or_else(ended);
+    let mut log = opened.open_store(&Auditor::default()).unwrap_or_else(ended);
     println!("opened"); // ends the line that the test harness began
     let last = log.get_log_state().await.unwrap().last_log_id;
     let start = last.map_or(0, |last| last.index + 1);
@@ -106,14 +104,12 @@ async fn child() {
         log.blocking_append([entry(term, index)]).await.unwrap();
         println!("entry {index}");
         log.save_committed(Some(id(term, index))).await.unwrap();
-        let value = codec::encode(&index).unwrap();
-        let changes = StateContent {
-            rows: vec![(vec![1], value)],
-            applied: Some(id(term, index)),
-            membership: None,
-        };
-        state.write(changes).unwrap();
         if index % 50 == 49 && index > start + 20 {
+            let meta = SnapshotMeta {
+                last_log_id: Some(id(term, index)),
+                ..SnapshotMeta::default()
+            };
+            log.publish_snapshot(&meta, b"state").unwrap();
             log.purge(id(term, index - 20)).await.unwrap();
         }
     }
@@ -214,23 +210,16 @@ struct Found {
     torn: bool,
 }
 
-/// Opens the data directory like a restarted node. Checks the content of all entries, and that the
-/// state belongs to the last applied entry.
+/// Opens the data directory like a restarted node. Checks the content of all entries.
 async fn look(path: &Path) -> Result<Found, DataDirError> {
     let directory = DataDir::open(path, None)?;
-    let (mut log, state) = directory.open_store(&Auditor::default())?;
+    let mut log = directory.open_store(&Auditor::default())?;
     let vote = log.read_vote().await.unwrap();
     let last = log.get_log_state().await.unwrap().last_log_id;
     for found in log.try_get_log_entries(0..).await.unwrap() {
         let term = found.log_id.leader_id.term;
         assert_eq!(found.payload, entry(term, found.log_id.index).payload);
     }
-    let loaded = state.load().unwrap();
-    let row = loaded.rows.first().map(|(_key, value)| {
-        let index: u64 = codec::decode(value).unwrap();
-        index
-    });
-    assert_eq!(row, loaded.applied.map(|applied| applied.index));
     Ok(Found {
         vote: vote.map_or(0, |vote| vote.leader_id.term),
         last: last.map(|last| last.index),

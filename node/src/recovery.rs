@@ -69,8 +69,8 @@ pub async fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitErro
         let what = format!("{path}: this node was in no cluster");
         return Err(ExitError::failed(what));
     };
-    let (mut log, store) = data_dir.open_store(&Auditor::default())?;
-    let machine = StateMachine::open(store).map_err(damaged)?;
+    let mut log = data_dir.open_store(&Auditor::default())?;
+    let machine = StateMachine::open(log.clone()).map_err(damaged)?;
     let (mut state, mut applied) = {
         let reader = machine.reader();
         let state = reader.state();

@@ -1,4 +1,4 @@
-//! The database of a node: its Raft log and its applied state.
+//! The database of a node: its Raft log, and a snapshot of the applied state.
 //!
 //! It is a RocksDB, or a simulated disk that can lose what was not synced. Everything above the
 //! trait `Database` is the same for both.
@@ -8,31 +8,18 @@ mod error;
 mod log;
 pub(crate) mod progress;
 pub(crate) mod rows;
-mod state_rows;
+mod state;
 mod tail;
 
-use std::{fmt::Debug, io, path::Path, sync::Arc};
+use std::{fmt::Debug, io, path::Path};
 
+pub(crate) use self::state::Row;
+pub use self::{check::Torn, error::StoreError, log::Log, progress::DurableExtent};
 use self::{
-    check::Found,
     progress::{Job, Progress},
     rows::{Batch, Family},
 };
-pub use self::{
-    check::Torn,
-    error::StoreError,
-    log::Log,
-    progress::DurableExtent,
-    state_rows::{Row, StateContent, StateRows},
-};
 use crate::types::SnapshotMeta;
-
-/// Returns the log and the state in an opened database.
-pub(crate) fn log_and_state(database: impl Database + 'static, found: Found) -> (Log, StateRows) {
-    let database: Arc<dyn Database> = Arc::new(database);
-    let log = Log::new(Arc::clone(&database), found);
-    (log, StateRows(database))
-}
 
 /// The rows of a family, sorted by key.
 pub(crate) type Rows<'a> = Box<dyn Iterator<Item = Result<Row, StoreError>> + 'a>;
@@ -51,8 +38,8 @@ pub(crate) trait Database: Debug + Send + Sync {
     /// Returns the rows from the key `first` on.
     fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError>;
 
-    /// Writes a batch, and completes `job` once that is synced. Without a job, the batch is synced
-    /// with a later one.
+    /// Queues a batch, and completes `job` once that is written and synced. Without a job, the batch is
+    /// written immediately, and synced with a later one.
     fn write(&self, batch: Batch, job: Option<Job>) -> io::Result<()>;
 
     /// Syncs everything, and returns the number of the last write that is certainly synced.

@@ -3,7 +3,7 @@
 //!
 //! After a restart, a node has only what is in the [`DiskImage`].
 //!
-//! Log, vote and state share one write-ahead log, as in RocksDB: after a power cut there is a
+//! Log and vote share one write-ahead log, as in RocksDB: after a power cut there is a
 //! prefix of all batches. (`tests/store/wal_matrix.rs` shows that RocksDB cuts off a torn batch.)
 //! The small files are replaced and synced in one step.
 //!
@@ -25,8 +25,8 @@ pub use self::driver::{Driver, Synced};
 use crate::codec;
 use crate::database::check::Found;
 use crate::database::progress::{Job, Progress};
-use crate::database::rows::{Batch, Family, PURGED, Write};
-use crate::database::{Log, StateRows, StoreError, log_and_state};
+use crate::database::rows::{Batch, Family, PURGED};
+use crate::database::{Log, StoreError};
 use crate::types::{Entry, LogId};
 
 /// The error codes of Linux for a failed and for a full disk.
@@ -92,9 +92,9 @@ impl MemoryDisk {
     ///
     /// # Errors
     /// Returns an error if a row is damaged.
-    pub fn open_store(&self) -> Result<(Log, StateRows), StoreError> {
+    pub fn open_store(&self) -> Result<Log, StoreError> {
         let (database, found) = self.load(self.next_epoch())?;
-        Ok(log_and_state(database, found))
+        Ok(Log::new(database, found))
     }
 
     /// Kills the process. Unsynced writes stay in the page cache, and no waiter is notified.
@@ -187,17 +187,6 @@ impl MemoryDisk {
     /// Returns the number of unsynced batches.
     pub fn unsynced(&self) -> usize {
         self.content.lock().pending.len()
-    }
-
-    /// Returns how many bytes the unsynced batches would put.
-    pub fn unsynced_bytes(&self) -> usize {
-        let content = self.content.lock();
-        let writes = content.pending.iter().flat_map(|(_, Batch(writes))| writes);
-        let sizes = writes.map(|write| match write {
-            Write::Put(_, key, value) => key.len().saturating_add(value.len()),
-            Write::Delete(..) => 0,
-        });
-        sizes.sum()
     }
 
     /// Returns the synced entries that are not purged.

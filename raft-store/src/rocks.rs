@@ -1,7 +1,7 @@
 //! One RocksDB for each node, with the column families `meta`, `log` and `state`. They share one
 //! write-ahead log, so after a crash there is a prefix of all writes.
 //!
-//! Writes are not synced immediately. One thread syncs them and notifies the waiters only then. A
+//! One thread writes and syncs what is queued, and notifies the waiters only then. A
 //! failed write or sync ends the process with exit code 74.
 //!
 //! **Invariant:** `create` and `open` are separate. `open` never creates a database.
@@ -23,9 +23,8 @@ use rocksdb::{
 
 use crate::{
     database::{
-        Database, Log, Rows, StateRows, StoreError,
+        Database, Log, Rows, StoreError,
         check::Found,
-        log_and_state,
         progress::{Job, Progress},
         rows::{Batch, Family, Write},
     },
@@ -50,7 +49,7 @@ pub const OPEN_TABLES_MAX: u16 = 64;
 #[derive(Debug)]
 struct RocksDatabase {
     // Dropped first: the thread ends before the database is closed.
-    sync_thread: Worker<Job>,
+    sync_thread: Worker<(Batch, Job)>,
     connection: Arc<Connection>,
     snapshot: SnapshotFile,
 }
@@ -95,7 +94,7 @@ pub fn open(
     path: &Path,
     snapshot: &Path,
     guard: Option<&RollbackGuard>,
-) -> Result<(Log, StateRows), StoreError> {
+) -> Result<Log, StoreError> {
     if !path.join("CURRENT").exists() {
         return Err(StoreError::damaged(path, "the database is missing"));
     }
@@ -107,9 +106,9 @@ pub fn open(
     // The new log must start with the number that the guard will have. Otherwise a log that is torn
     // from its start could have had any number of writes.
     database.write(Batch::default(), None)?;
-    let (log, state) = log_and_state(database, found);
+    let log = Log::new(database, found);
     log.sync()?;
-    Ok((log, state))
+    Ok(log)
 }
 
 fn load(path: &Path, snapshot: &Path) -> Result<(RocksDatabase, Found), StoreError> {
@@ -177,13 +176,20 @@ impl Connection {
         written
     }
 
-    /// Syncs queued writes, in a thread. One sync covers all that were queued before it starts.
+    /// Writes and syncs queued batches, in a thread. One sync covers all that were queued before it starts.
     ///
     /// **Invariant:** waiters are notified in the order in which they were queued, because for
     /// openraft a later append includes all earlier ones.
-    fn sync_jobs(&self, jobs: &mpsc::Receiver<Job>) {
+    fn sync_jobs(&self, jobs: &mpsc::Receiver<(Batch, Job)>) {
         while let Ok(first) = jobs.recv() {
-            let group: Vec<Job> = std::iter::once(first).chain(jobs.try_iter()).collect();
+            let (mut all, mut group) = (Batch::default(), Vec::new());
+            for (Batch(writes), job) in std::iter::once(first).chain(jobs.try_iter()) {
+                all.0.extend(writes);
+                group.push(job);
+            }
+            if let Err(error) = self.write(all) {
+                disk::exit_on_io_error("write", &self.path, &error);
+            }
             let started = Instant::now();
             let written = self.sync();
             {
@@ -222,8 +228,10 @@ impl Database for RocksDatabase {
     }
 
     fn write(&self, batch: Batch, job: Option<Job>) -> io::Result<()> {
-        self.connection.write(batch)?;
-        job.map_or(Ok(()), |job| self.sync_thread.queue(job))
+        match job {
+            Some(job) => self.sync_thread.queue((batch, job)),
+            None => Ok(self.connection.write(batch)?),
+        }
     }
 
     fn sync(&self) -> io::Result<u64> {

@@ -28,9 +28,12 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use entries::{append, id, vote};
-use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
-use raft_store::{audit::Auditor, codec, data_dir::DataDir, database::StateContent};
+use entries::{id, large_entry, meta, vote};
+use openraft::{
+    RaftLogReader as _,
+    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
+};
+use raft_store::{audit::Auditor, data_dir::DataDir};
 use tokio::sync::Mutex;
 
 const DATA_DIR: &str = "QUORATE_TEST_DATA_DIR";
@@ -59,7 +62,7 @@ async fn child() {
     }
     let opened = DataDir::open(Path::new(&dir), None)
         .and_then(|it| Ok((it.open_store(&Auditor::default())?, it)));
-    let ((mut log, state), _folder) = opened.unwrap_or_else(|error| {
+    let (mut log, _folder) = opened.unwrap_or_else(|error| {
         eprintln!("fsync at open: {error}");
         std::process::exit(error.exit_code().into())
     });
@@ -74,24 +77,13 @@ async fn child() {
     log.save_vote(&vote(term, 1)).await.unwrap();
     println!("vote {term}");
     for index in start.. {
-        append(&mut log, term, index, index + 1).await;
+        // So large that RocksDB starts a new write-ahead log every few dozen entries.
+        let entry = large_entry(term, index, 64 << 10);
+        log.blocking_append([entry]).await.unwrap();
         println!("entry {index}");
         log.save_committed(Some(id(term, index))).await.unwrap();
-        // The second row makes RocksDB start a new write-ahead log every few dozen entries.
-        let filling = serde_bytes::ByteBuf::from(vec![1; 64 << 10]);
-        let values = [codec::encode(&index), codec::encode(&filling)];
-        let rows = (1..).zip(values);
-        let rows = rows
-            .map(|(key, value)| (vec![key], value.unwrap()))
-            .collect();
-        state
-            .write(StateContent {
-                rows,
-                applied: Some(id(term, index)),
-                membership: None,
-            })
-            .unwrap();
         if index % 50 == 49 && index > start + 20 {
+            log.publish_snapshot(&meta(term, index), b"state").unwrap();
             log.purge(id(term, index - 20)).await.unwrap();
         }
     }
@@ -164,7 +156,7 @@ fn listen(child: &mut Child, enough: usize) -> Acknowledged {
 /// is there.
 async fn verify(path: &Path, heard: Acknowledged) {
     let dir = DataDir::open(path, None).unwrap();
-    let (mut log, state) = dir.open_store(&Auditor::default()).unwrap();
+    let mut log = dir.open_store(&Auditor::default()).unwrap();
     let vote = log.read_vote().await.unwrap();
     assert!(
         vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote,
@@ -176,16 +168,6 @@ async fn verify(path: &Path, heard: Acknowledged) {
         "{last:?}, {heard:?}"
     );
     entries::indexes(&mut log).await;
-    let loaded = state.load().unwrap();
-    let row = loaded
-        .rows
-        .first()
-        .map(|(_key, value)| codec::decode::<u64>(value).unwrap());
-    assert_eq!(
-        row,
-        loaded.applied.map(|applied| applied.index),
-        "state and applied id are one"
-    );
 }
 
 #[tokio::test]

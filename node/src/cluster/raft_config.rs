@@ -20,7 +20,7 @@ pub(super) fn create(times: &Times, snapshots: Snapshots) -> Result<Arc<Config>,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshots.every),
         max_in_snapshot_log_to_keep: snapshots.keep,
         purge_batch_size: snapshots.purge_batch,
-        replication_lag_threshold: snapshots.every.saturating_mul(2),
+        replication_lag_threshold: snapshots.every.max(snapshots.keep).saturating_mul(2),
         // A leader that restarts must be elected again. If it resumed its term after a power cut,
         // it could write another entry with a term and index that a follower already has.
         enable_leader_restore: Some(mutant::active(Mutant::LeaderRestoreLeftOn)),

@@ -155,9 +155,9 @@ impl Cluster {
         })?;
         let auditor = Auditor::new(binding.me, inner.audit.clone());
         let (log, machine) = run_blocking(|| {
-            let (log, state) = inner.data_dir.open_store(&auditor)?;
-            let machine =
-                StateMachine::open(state).map_err(|error| ExitError::new(Exit::Damaged, error))?;
+            let log = inner.data_dir.open_store(&auditor)?;
+            let machine = StateMachine::open(log.clone())
+                .map_err(|error| ExitError::new(Exit::Damaged, error))?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();

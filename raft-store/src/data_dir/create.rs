@@ -84,7 +84,7 @@ impl DataDir {
         if node.cluster() == ClusterState::None {
             return None;
         }
-        let (log, _state) = node.open_store(&Auditor::default()).ok()?;
+        let log = node.open_store(&Auditor::default()).ok()?;
         let durable = log.durable();
         if durable.vote.is_some() || durable.last.is_some() {
             return None;

@@ -5,7 +5,7 @@ use std::{fmt::Debug, io, path::Path};
 use super::{DataDirError, PeriodicWriter};
 use crate::{
     codec,
-    database::{Log, StateRows, StoreError},
+    database::{Log, StoreError},
     hello::DiskHealth,
     rollback_guard::RollbackGuard,
 };
@@ -26,7 +26,7 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn check_disk(&self) -> DiskHealth;
 
     /// Opens the database, and syncs what was read.
-    fn open_database(&self, guard: &RollbackGuard) -> Result<(Log, StateRows), StoreError>;
+    fn open_database(&self, guard: &RollbackGuard) -> Result<Log, StoreError>;
 
     /// Calls [`PeriodicWriter::write`] regularly, and a last time when the returned value is dropped.
     fn write_regularly(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>>;

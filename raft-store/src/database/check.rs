@@ -6,12 +6,12 @@ use openraft::LogIdOptionExt as _;
 
 use super::{
     Database, DurableExtent, StoreError,
-    rows::{self, APPLIED, COMMITTED, Family, MEMBERSHIP, PURGED, VOTE},
+    rows::{self, APPLIED, COMMITTED, Family, PURGED, VOTE},
 };
 use crate::{
     codec::{self, SerdeForm},
     mutant::{self, Mutant},
-    types::{LogId, StoredMembership, Vote},
+    types::{LogId, Vote},
 };
 
 /// What a database contains.
@@ -22,6 +22,7 @@ pub(crate) struct Found {
     /// The last entry, or the last purged one.
     pub(super) last: Option<LogId>,
     pub(super) committed: Option<LogId>,
+    /// The last entry in the rows of an earlier version.
     applied: Option<LogId>,
     /// The number of the last write, if the database counts its writes.
     pub(crate) written: Option<u64>,
@@ -85,16 +86,7 @@ impl Found {
             applied: row(database, Family::State, APPLIED)?,
             ..Self::default()
         };
-        row::<StoredMembership>(database, Family::State, MEMBERSHIP)?;
         found.read_log(database)?;
-        // The state machine decodes its rows itself.
-        for item in database.rows(Family::State, b"")? {
-            let (key, value) = item?;
-            codec::verify(&value).map_err(|error| {
-                let name = hex::encode(&key);
-                StoreError::damaged(database.path(), format!("state row {name}: {error}"))
-            })?;
-        }
         Ok(found)
     }
 
@@ -144,7 +136,7 @@ impl Found {
         }
         if *purged > (*applied).max(snapshot) {
             return Err(damaged(format!(
-                "the log is purged up to {purged:?}, but only {applied:?} is applied"
+                "the log is purged up to {purged:?}, but the snapshot ends at {snapshot:?}"
             )));
         }
         if committed > last.max(applied) {

@@ -39,13 +39,13 @@ const READ_LIMIT: usize = MAX_FRAME / 4;
 /// The Raft log of a node. Clones are the same log.
 #[derive(Debug, Clone)]
 pub struct Log {
-    database: Arc<dyn Database>,
+    pub(super) database: Arc<dyn Database>,
     bounds: Arc<Mutex<Bounds>>,
     /// What the database had when it was opened.
     found: Arc<Found>,
 }
 
-/// Where the written log starts and ends. Its end may not be synced yet.
+/// Where the log starts and ends. Its end may not be written yet.
 #[derive(Debug)]
 struct Bounds {
     purged: Option<LogId>,
@@ -59,7 +59,7 @@ struct Bounds {
 }
 
 impl Log {
-    pub(super) fn new(database: Arc<dyn Database>, found: Found) -> Self {
+    pub(crate) fn new(database: impl Database + 'static, found: Found) -> Self {
         *database.progress().extent() = found.durable_log();
         let bounds = Bounds {
             purged: found.purged,
@@ -69,7 +69,7 @@ impl Log {
             tail: Tail::default(),
         };
         Self {
-            database,
+            database: Arc::new(database),
             bounds: Arc::new(Mutex::new(bounds)),
             found: Arc::new(found),
         }
@@ -85,8 +85,23 @@ impl Log {
         self.found.torn.as_ref()
     }
 
-    /// Syncs everything, also the applied state. Returns the number of the last synced write.
+    /// Writes which entry is committed, if no append has done that, so that the next start applies it.
+    pub(crate) fn write_committed(&self) -> io::Result<()> {
+        let DurableExtent {
+            committed, last, ..
+        } = *self.database.progress().extent();
+        let mut batch = Batch::default();
+        let stored = committed.filter(|_| committed <= last);
+        self.bounds.lock().put_committed(&mut batch, stored)?;
+        match batch.0.is_empty() {
+            true => Ok(()),
+            false => self.database.write(batch, None),
+        }
+    }
+
+    /// Syncs everything. Returns the number of the last synced write.
     pub(crate) fn sync(&self) -> io::Result<u64> {
+        self.write_committed()?;
         let written = self.database.sync()?;
         let mut extent = self.database.progress().extent();
         extent.written = extent.written.max(Some(written));
@@ -128,41 +143,48 @@ impl Log {
         check::id_at(self.database.as_ref(), index)
     }
 
-    /// Reads the entries in `range`, until they have more than `limit` bytes.
-    fn read(&self, range: impl RangeBounds<u64>, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        let path = self.database.path();
+    /// Reads the entries in `range`. It may stop after `limit` bytes, and stops before twice that.
+    pub(crate) fn read(
+        &self,
+        range: impl RangeBounds<u64>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, StoreError> {
         let start = match range.start_bound() {
             Bound::Included(&start) => start,
             Bound::Excluded(&before) => before.saturating_add(1),
             Bound::Unbounded => 0,
         };
-        // Start after the purged entry, because its rows and tombstones may still be there.
-        let start = {
+        let (start, newest) = {
             let bounds = self.bounds.lock();
+            // Start after the purged entry, because its rows and tombstones may still be there.
             let start = start.max(bounds.purged.next_index());
-            // While an append writes, the tail does not have all entries yet.
-            if bounds.tail.last() == bounds.last.index()
-                && let Some(entries) = bounds.tail.read(start, &range, limit)
-            {
-                return Ok(entries);
-            }
-            start
+            (start, bounds.tail.read(start, &range, limit))
         };
+        let end = newest.first().map(|entry| entry.log_id.index);
+        if end == Some(start) {
+            return Ok(newest);
+        }
+        let path = self.database.path();
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;
         for row in self.database.rows(Family::Log, &rows::log_key(start))? {
             let (key, value) = row?;
             let entry = rows::log_row(path, &key, &value)?;
-            if !range.contains(&entry.log_id.index) || bytes > limit {
+            let index = entry.log_id.index;
+            if !range.contains(&index) || end == Some(index) || bytes > limit {
                 break;
-            }
-            let last = entries.last().map(|entry| entry.log_id.index);
-            if last.is_some_and(|last| last.saturating_add(1) != entry.log_id.index) {
-                let reason = format!("entries are missing before {}", rows::name(&key));
-                return Err(StoreError::damaged(path, reason));
             }
             bytes = bytes.saturating_add(value.len());
             entries.push(entry);
+        }
+        if bytes <= limit {
+            entries.extend(newest);
+        }
+        let indexes = || entries.iter().map(|entry| entry.log_id.index);
+        let mut pairs = indexes().zip(indexes().skip(1));
+        if let Some((_, next)) = pairs.find(|(index, next)| index.saturating_add(1) != *next) {
+            let reason = format!("entries are missing before log entry {next}");
+            return Err(StoreError::damaged(path, reason));
         }
         Ok(entries)
     }
@@ -174,6 +196,16 @@ impl Log {
         self.database.write(batch, Some(Job { effect, waiter }))?;
         let ended = |_dropped| io::Error::other("the database was closed before the sync");
         wait.await.map_err(ended)
+    }
+}
+
+impl Bounds {
+    fn put_committed(&mut self, batch: &mut Batch, committed: Option<LogId>) -> io::Result<()> {
+        if let Some(id) = committed.filter(|_| committed != self.committed_row) {
+            batch.put_form(Family::Meta, COMMITTED, &id)?;
+            self.committed_row = committed;
+        }
+        Ok(())
     }
 }
 
@@ -218,8 +250,8 @@ impl RaftLogStorage<Types> for Log {
         self.write(batch, Effect::Vote(*vote)).await
     }
 
-    /// Stores the id in memory. The next append writes it. After a restart, it only shortens the
-    /// time until the node knows again what is committed.
+    /// Stores the id in memory. The next append writes it, or [`Log::write_committed`]. If it is lost, a
+    /// restarted node applies the last entries only when a leader has told it again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.database.progress().extent().committed = committed;
         Ok(())
@@ -246,26 +278,22 @@ impl RaftLogStorage<Types> for Log {
             last = Some(entry.log_id);
             written.push((entry, bytes));
         }
-        let committed = progress.extent().committed;
+        let extent = *progress.extent();
         let end = {
             let mut bounds = self.bounds.lock();
-            if let Some(id) = committed.filter(|_| committed != bounds.committed_row) {
-                batch.put_form(Family::Meta, COMMITTED, &id)?;
-                bounds.committed_row = committed;
-            }
+            bounds.put_committed(&mut batch, extent.committed)?;
             bounds.last = bounds.last.max(last);
+            for (entry, bytes) in written {
+                bounds.tail.push(entry, bytes);
+            }
+            bounds.tail.make_room(extent.last.index());
             bounds.last
         };
         let job = Job {
             effect: Effect::Appended(synced, end),
             waiter: Waiter::Append(callback),
         };
-        self.database.write(batch, Some(job))?;
-        let mut bounds = self.bounds.lock();
-        for (entry, bytes) in written {
-            bounds.tail.push(entry, bytes);
-        }
-        Ok(())
+        self.database.write(batch, Some(job))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

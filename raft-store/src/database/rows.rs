@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use super::{Row, StateContent, StoreError};
+use super::StoreError;
 use crate::{
     codec::{self, SerdeForm},
     types::Entry,
@@ -15,8 +15,8 @@ pub(crate) enum Family {
     Meta,
     /// The entries. The key is the index, big-endian.
     Log,
-    /// The last applied entry, the membership and the rows of the state machine, whose keys start
-    /// with `row/`. They are in one family, so that a crash cannot separate them.
+    /// Up to 0.4.0: the last applied entry, the membership, and the rows of the state, whose keys start with
+    /// `row/`. The empty family stays, because these versions need it after a downgrade.
     State,
 }
 
@@ -43,19 +43,6 @@ pub(crate) enum Write {
 }
 
 impl Batch {
-    /// Puts what the state has.
-    pub(super) fn put_state(&mut self, state: StateContent) -> io::Result<()> {
-        let put = |(key, value): Row| Write::Put(Family::State, [ROW, &key].concat(), value);
-        self.0.extend(state.rows.into_iter().map(put));
-        if let Some(applied) = state.applied {
-            self.put_form(Family::State, APPLIED, &applied)?;
-        }
-        if let Some(membership) = state.membership {
-            self.put_form(Family::State, MEMBERSHIP, &membership)?;
-        }
-        Ok(())
-    }
-
     /// Puts an openraft type, and returns its size.
     pub(super) fn put_form<T: SerdeForm>(
         &mut self,

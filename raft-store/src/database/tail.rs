@@ -1,17 +1,16 @@
-//! The newest entries of the log in memory, so that replicating and applying them reads no database.
+//! The newest entries of the log in memory, so that a leader sends them while it writes them.
 
 use std::collections::VecDeque;
 use std::ops::RangeBounds;
 
 use crate::types::Entry;
 
-/// The maximum size of the entries, as they are stored.
+/// Above this size of all entries, as they are stored, the oldest ones are forgotten.
 const BYTES_MAX: usize = 1 << 20;
 
 /// The newest entries, without a gap.
 ///
-/// **Invariant:** each entry is also in the log. So an entry is added after it was written, and removed
-/// before it is deleted.
+/// **Invariant:** an entry stays here until the database has it, and is removed before it is truncated.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     /// The entries with their sizes.
@@ -20,7 +19,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Adds an entry that was written. If there is no room, the oldest ones are forgotten.
+    /// Adds an entry.
     pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
         let before = entry.log_id.index.checked_sub(1);
         self.truncate(before);
@@ -29,8 +28,13 @@ impl Tail {
         }
         self.entries.push_back((entry, bytes));
         self.bytes = self.bytes.saturating_add(bytes);
+    }
+
+    /// Forgets old entries, but none after the index `durable`.
+    pub(super) fn make_room(&mut self, durable: Option<u64>) {
+        let is_durable = |(entry, _): &mut (Entry, usize)| Some(entry.log_id.index) <= durable;
         while self.bytes > BYTES_MAX
-            && let Some((_, bytes)) = self.entries.pop_front()
+            && let Some((_, bytes)) = self.entries.pop_front_if(is_durable)
         {
             self.bytes = self.bytes.saturating_sub(bytes);
         }
@@ -45,29 +49,47 @@ impl Tail {
         }
     }
 
-    /// Returns the entries from `start` on that are in `range`, until they have more than `limit` bytes.
-    /// Returns `None` if the first one is not here.
+    /// Returns the entries from `start` on that are here and in `range`, until they have more than `limit`
+    /// bytes.
     pub(super) fn read(
         &self,
         start: u64,
         range: &impl RangeBounds<u64>,
         limit: usize,
-    ) -> Option<Vec<Entry>> {
-        let (first, _) = self.entries.front()?;
-        let skipped = usize::try_from(start.checked_sub(first.log_id.index)?).ok()?;
+    ) -> Vec<Entry> {
+        let is_before = |(entry, _): &(Entry, usize)| entry.log_id.index < start;
+        let wanted = self
+            .entries
+            .range(self.entries.partition_point(is_before)..);
         let mut bytes: usize = 0;
-        let wanted = self.entries.range(skipped.min(self.entries.len())..);
         let wanted = wanted.take_while(|(entry, size)| {
             let has_room = bytes <= limit;
             bytes = bytes.saturating_add(*size);
             has_room && range.contains(&entry.log_id.index)
         });
-        let entries: Vec<Entry> = wanted.map(|(entry, _)| entry.clone()).collect();
-        (!entries.is_empty()).then_some(entries)
+        wanted.map(|(entry, _)| entry.clone()).collect()
     }
 
-    /// Returns the index of the last entry.
-    pub(super) fn last(&self) -> Option<u64> {
+    fn last(&self) -> Option<u64> {
         self.entries.back().map(|(entry, _)| entry.log_id.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{EntryPayload, LogId};
+
+    #[test]
+    fn an_entry_stays_until_it_is_durable() {
+        let mut tail = Tail::default();
+        for index in 0..5 {
+            let (log_id, payload) = (LogId::new_term_index(1, index), EntryPayload::Blank);
+            tail.push(Entry { log_id, payload }, BYTES_MAX);
+        }
+        for (durable, left) in [(None, 5), (Some(1), 3), (Some(4), 1)] {
+            tail.make_room(durable);
+            assert_eq!(tail.read(0, &(..), usize::MAX).len(), left);
+        }
     }
 }

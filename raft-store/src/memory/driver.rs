@@ -19,8 +19,7 @@ pub trait Driver: Debug + Send + Sync {
     fn stopped(&self, reason: &str);
 }
 
-/// Something that has become durable. The applied state is not reported: a node can start without
-/// it.
+/// Something that has become durable.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Synced {
     /// A vote.

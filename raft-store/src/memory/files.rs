@@ -12,7 +12,7 @@ use super::MemoryDisk;
 use crate::data_dir::create::fill;
 use crate::data_dir::files::Files;
 use crate::data_dir::{DataDir, DataDirError, IDENTITY, PeriodicWriter};
-use crate::database::{Log, StateRows, StoreError, log_and_state};
+use crate::database::{Log, StoreError};
 use crate::hello::DiskHealth;
 use crate::identity::{ClusterState, NodeKey};
 use crate::rollback_guard::{INTERVAL, RollbackGuard};
@@ -100,10 +100,10 @@ impl Files for MemoryFiles {
         }
     }
 
-    fn open_database(&self, _guard: &RollbackGuard) -> Result<(Log, StateRows), StoreError> {
+    fn open_database(&self, _guard: &RollbackGuard) -> Result<Log, StoreError> {
         let (database, found) = self.disk.load(self.epoch)?;
         found.check(&database)?;
-        Ok(log_and_state(database, found))
+        Ok(Log::new(database, found))
     }
 
     fn write_regularly(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>> {

@@ -1,141 +1,76 @@
-//! Applies committed entries in batches of limited size.
+//! Applies committed entries, and keeps the hash of the state current.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::RwLock;
-
-use futures_util::{Stream, StreamExt as _};
-use openraft::storage::{ApplyResponder, EntryResponder};
 
 use super::{Applied, GRANTED_LEVELS_MAX, rows};
 use crate::audit::{AuditEvent, AuditedWatermark, Auditor};
 use crate::command::{Action, ApplyOutcome, FORMAT, OperatorCommand, Proposal};
-use crate::database::{Row, StateContent, StateRows};
+use crate::database::Row;
 use crate::mutant::{self, Mutant};
 use crate::rules;
 use crate::state::State;
-use crate::types::{Entry, EntryPayload, LogId, StoredMembership, Types};
-
-/// The maximum number of entries in one write, so that applying a long log needs little memory.
-const BATCH_MAX: usize = 4096;
+use crate::types::{Entry, EntryPayload, LogId, StoredMembership};
 
 /// How many entries back the hash of the state is known.
 const HASHES_MAX: usize = 4096;
 
-/// Applied entries that are not written yet.
-#[derive(Default)]
-struct Batch {
-    entries: usize,
-    applied: Option<LogId>,
-    membership: Option<StoredMembership>,
-    rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    outcomes: Vec<(ApplyResponder<Types>, ApplyOutcome)>,
-}
-
-/// Applies `entries`. The outcome of an entry is sent only after it is written.
-pub(super) async fn apply<S>(
-    store: &StateRows,
+/// Applies one entry. Nothing is written: the entry is on the disks of a majority.
+pub(super) fn apply(
     shared: &RwLock<Applied>,
     auditor: &Auditor,
-    mut entries: S,
-) -> io::Result<()>
-where
-    S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin,
-{
-    let mut batch = Batch::default();
-    while let Some(next) = entries.next().await {
-        let (entry, responder) = next?;
-        let outcome = batch.apply(shared, auditor, entry)?;
-        batch
-            .outcomes
-            .extend(responder.map(|responder| (responder, outcome)));
-        if batch.entries >= BATCH_MAX {
-            std::mem::take(&mut batch).write(store, shared)?;
-        }
-    }
-    batch.write(store, shared)
-}
-
-impl Batch {
-    fn apply(
-        &mut self,
-        shared: &RwLock<Applied>,
-        auditor: &Auditor,
-        entry: Entry,
-    ) -> io::Result<ApplyOutcome> {
-        let mut applied = shared.write().map_err(|_poisoned| poisoned())?;
-        let changed = |state: &State| match &entry.payload {
-            EntryPayload::Blank => Vec::new(),
-            EntryPayload::Normal(proposal) => rows::changed_by(state, &proposal.action),
-            EntryPayload::Membership(_) => rows::of_nodes(state),
-        };
-        let rows_before = rows::write(&applied.state, changed(&applied.state))?;
-        let outcome = match &entry.payload {
-            EntryPayload::Blank => ApplyOutcome::Internal,
-            EntryPayload::Normal(proposal) => {
-                check_format(proposal, entry.log_id)?;
-                let mut proposal = Cow::Borrowed(proposal);
-                if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(2) {
-                    let later = proposal.at_s.saturating_add(1);
-                    proposal.to_mut().at_s = later;
-                }
-                let outcome = rules::apply(&mut applied.state, &proposal);
-                applied.note_grant(&proposal, &outcome);
-                outcome
+    entry: &Entry,
+) -> io::Result<ApplyOutcome> {
+    let mut applied = shared.write().map_err(|_poisoned| poisoned())?;
+    let changed = |state: &State| match &entry.payload {
+        EntryPayload::Blank => Vec::new(),
+        EntryPayload::Normal(proposal) => rows::changed_by(state, &proposal.action),
+        EntryPayload::Membership(_) => rows::of_nodes(state),
+    };
+    let rows_before = rows::write(&applied.state, changed(&applied.state))?;
+    let outcome = match &entry.payload {
+        EntryPayload::Blank => ApplyOutcome::Internal,
+        EntryPayload::Normal(proposal) => {
+            check_format(proposal, entry.log_id)?;
+            let mut proposal = Cow::Borrowed(proposal);
+            if mutant::active(Mutant::OneStateDiffers) && auditor.node() == Some(2) {
+                let later = proposal.at_s.saturating_add(1);
+                proposal.to_mut().at_s = later;
             }
-            EntryPayload::Membership(membership) => {
-                rules::apply_membership(&mut applied.state, membership);
-                let membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                applied.membership.clone_from(&membership);
-                self.membership = Some(membership);
-                ApplyOutcome::Internal
-            }
-        };
-        let rows_after = rows::write(&applied.state, changed(&applied.state))?;
-        let changed_rows = rows_before.iter().chain(&rows_after);
-        changed_rows.for_each(|row| applied.hash.toggle(row));
-        applied.last = Some(entry.log_id);
-        let hash = applied.hash;
-        applied.hashes.push_back((entry.log_id.index, hash));
-        if applied.hashes.len() > HASHES_MAX {
-            applied.hashes.pop_front();
+            let outcome = rules::apply(&mut applied.state, &proposal);
+            applied.note_grant(&proposal, &outcome);
+            outcome
         }
-        self.applied = Some(entry.log_id);
-        self.entries = self.entries.saturating_add(1);
-        drop(applied); // an auditor may read the state
-        emit_changes(auditor, entry.log_id, &rows_before, &rows_after);
-        self.rows.extend(rows_after);
-        if let EntryPayload::Membership(membership) = &entry.payload {
-            auditor.emit(|| AuditEvent::Membership {
-                entry: entry.log_id.into(),
-                voters: membership.get_joint_config().clone(),
-                keys: membership
-                    .nodes()
-                    .map(|(id, member)| (*id, member.fingerprint))
-                    .collect(),
-            });
+        EntryPayload::Membership(membership) => {
+            rules::apply_membership(&mut applied.state, membership);
+            applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+            ApplyOutcome::Internal
         }
-        Ok(outcome)
+    };
+    let rows_after = rows::write(&applied.state, changed(&applied.state))?;
+    let changed_rows = rows_before.iter().chain(&rows_after);
+    changed_rows.for_each(|row| applied.hash.toggle(row));
+    applied.last = Some(entry.log_id);
+    let hash = applied.hash;
+    applied.hashes.push_back((entry.log_id.index, hash));
+    if applied.hashes.len() > HASHES_MAX {
+        applied.hashes.pop_front();
     }
-
-    fn write(self, store: &StateRows, shared: &RwLock<Applied>) -> io::Result<()> {
-        if self.applied.is_none() {
-            return Ok(());
-        }
-        let hash = shared.read().map_err(|_poisoned| poisoned())?.hash;
-        let mut rows: Vec<_> = self.rows.into_iter().collect();
-        rows.push(rows::hash_row(hash)?);
-        store.write(StateContent {
-            rows,
-            applied: self.applied,
-            membership: self.membership,
-        })?;
-        for (responder, outcome) in self.outcomes {
-            responder.send(outcome);
-        }
-        Ok(())
+    drop(applied); // an auditor may read the state
+    emit_changes(auditor, entry.log_id, &rows_before, &rows_after);
+    if let EntryPayload::Membership(membership) = &entry.payload {
+        auditor.emit(|| AuditEvent::Membership {
+            entry: entry.log_id.into(),
+            voters: membership.get_joint_config().clone(),
+            keys: membership
+                .nodes()
+                .map(|(id, member)| (*id, member.fingerprint))
+                .collect(),
+        });
     }
+    Ok(outcome)
 }
 
 impl Applied {

@@ -1,42 +1,39 @@
-//! Converts the state of 5d0fd31 and 27e3e53, which has no records of the nodes and no hash.
+//! Converts the state of earlier versions, which stored it as rows in the database.
 
 use std::io;
 
 use super::{rows, snapshot_format};
-use crate::database::{StateContent, StateRows};
+use crate::database::Log;
 use crate::rules;
-use crate::types::SnapshotMeta;
 
-/// Converts the rows and the snapshot of a node in a cluster. `format` is that of the converted
-/// state.
-pub(crate) fn convert(store: &StateRows, format: u16) -> io::Result<()> {
-    let mut content = store.load()?;
+/// Replaces the rows of a version from 0.1.0 to 0.4.0 by a snapshot. It is safe to repeat.
+pub(super) fn replace_rows(log: &Log) -> io::Result<()> {
+    let (meta, rows) = log.earlier_rows()?;
+    match (meta.last_log_id, rows.is_empty()) {
+        (None, true) => return Ok(()),
+        (Some(_), true) => return Err(rows::damaged("all rows are missing")),
+        (_, false) => {}
+    }
+    let (state, _hash) = rows::read(&rows)?;
+    log.publish_snapshot(&meta, &snapshot_format::write(meta.last_log_id, &state)?)?;
+    log.delete_earlier_rows(None)
+}
+
+/// Converts the state of 5d0fd31 and 27e3e53, which has no records of the nodes and no hash. `format` is
+/// that of the converted state.
+pub(crate) fn convert(log: &Log, format: u16) -> io::Result<()> {
+    let (mut meta, mut rows) = log.earlier_rows()?;
     // A node that was installing a snapshot has not written its rows yet.
-    if let Some((meta, bytes)) = store.snapshot()?
-        && meta.last_log_id > content.applied
+    if let Some((newer, bytes)) = log.snapshot()?
+        && newer.last_log_id > meta.last_log_id
     {
-        content = StateContent {
-            rows: snapshot_format::read_rows(&meta, &bytes)?,
-            applied: meta.last_log_id,
-            membership: Some(meta.last_membership),
-        };
+        rows = snapshot_format::read_rows(&newer, &bytes)?;
+        meta = newer;
     }
-    let mut state = rows::read_without_hash(content.rows)?;
+    let mut state = rows::read_without_hash(rows)?;
     state.format = format;
-    let membership = content.membership.unwrap_or_default();
-    rules::apply_membership(&mut state, membership.membership());
-    if let Some(applied) = content.applied {
-        let meta = SnapshotMeta {
-            last_log_id: content.applied,
-            last_membership: membership.clone(),
-        };
-        store.publish_snapshot(&meta, &snapshot_format::write(content.applied, &state)?)?;
-        // A new node would apply these entries without the earlier limit, so it must get the snapshot.
-        store.purge_log(applied)?;
-    }
-    store.replace(StateContent {
-        rows: rows::write_all(&state)?,
-        applied: content.applied,
-        membership: Some(membership),
-    })
+    rules::apply_membership(&mut state, meta.last_membership.membership());
+    log.publish_snapshot(&meta, &snapshot_format::write(meta.last_log_id, &state)?)?;
+    // A new node would apply these entries without the earlier limit, so it must get the snapshot.
+    log.delete_earlier_rows(meta.last_log_id)
 }

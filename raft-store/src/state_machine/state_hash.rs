@@ -1,4 +1,4 @@
-//! A hash of the applied state. Nodes compare it with each other, and with their disk at the start.
+//! A hash of the applied state. Nodes compare it with each other, and with a snapshot when they read it.
 
 use serde::{Deserialize, Serialize};
 

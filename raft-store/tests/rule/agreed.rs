@@ -4,19 +4,19 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use futures_util::stream;
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, RaftSnapshotBuilder};
+use futures_util::{FutureExt as _, stream};
+use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftStateMachine};
+use openraft::{EntryPayload, LogIdOptionExt as _, RaftSnapshotBuilder};
 use proptest::prelude::*;
+use raft_store::codec;
 use raft_store::command::{Action, Advance, Enrollment, FORMAT, OperatorCommand, Proposal};
-use raft_store::database::{Row, StateContent};
 use raft_store::member::{Fingerprint, Member};
 use raft_store::memory::MemoryDisk;
 use raft_store::rules;
 use raft_store::state::State;
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Entry, LogId, Membership, SnapshotMeta};
-use tezos::{Curve, SecretKey};
+use serde_bytes::ByteBuf;
 
 use crate::history::{self, Step};
 use crate::requests::{block, enrollment, hash, import, level_round, message, signature};
@@ -53,7 +53,7 @@ fn apply(machine: &mut StateMachine, entries: &[Entry]) -> io::Result<()> {
 /// Returns a state machine on a new disk that has applied `actions` from index 1 on.
 pub(crate) fn with(actions: Vec<Action>) -> (MemoryDisk, StateMachine) {
     let disk = MemoryDisk::new();
-    let mut machine = StateMachine::open(disk.open_store().unwrap().1).unwrap();
+    let mut machine = StateMachine::open(disk.open_store().unwrap()).unwrap();
     let entries: Vec<_> = (1..)
         .zip(actions)
         .map(|(index, action)| entry(index, action))
@@ -68,6 +68,22 @@ pub(crate) fn snapshot(machine: &mut StateMachine) -> (SnapshotMeta, Vec<u8>) {
         .unwrap()
         .unwrap();
     (snapshot.meta, snapshot.snapshot)
+}
+
+/// Returns the rows in a snapshot of the state: after its head and its last entry, one frame each.
+pub(crate) fn rows(machine: &mut StateMachine) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let (_, bytes) = snapshot(machine);
+    let (mut rest, mut frames) = (&bytes[38..], Vec::new());
+    while let Some((length, after)) = rest.split_first_chunk() {
+        let (frame, after) = after.split_at(u32::from_le_bytes(*length).try_into().unwrap());
+        frames.push(frame);
+        rest = after;
+    }
+    let rows = frames[1..]
+        .iter()
+        .map(|frame| codec::decode(frame).unwrap());
+    rows.map(|(name, value): (ByteBuf, ByteBuf)| (name.into_vec(), value.into_vec()))
+        .collect()
 }
 
 pub(crate) fn install(
@@ -109,37 +125,44 @@ proptest! {
     fn every_replica_has_the_state_that_follows_from_the_log(
         steps in prop::collection::vec((history::step(), turn()), 1..60),
     ) {
-        let mut log = vec![entry(1, enroll(enrollment()))];
+        let first = Entry { log_id: at(0), payload: EntryPayload::Blank };
+        let mut log = vec![first, entry(1, enroll(enrollment()))];
         let mut shadow = State::default();
-        rules::apply(&mut shadow, proposal(&log[0]));
+        rules::apply(&mut shadow, proposal(&log[1]));
         let disk = MemoryDisk::new();
-        let mut replica = StateMachine::open(disk.open_store().unwrap().1).unwrap();
-        let mut late = StateMachine::open(MemoryDisk::new().open_store().unwrap().1).unwrap();
+        let mut stored = disk.open_store().unwrap();
+        let mut replica = StateMachine::open(stored.clone()).unwrap();
+        let mut late = StateMachine::open(MemoryDisk::new().open_store().unwrap()).unwrap();
         for (step, turn) in steps {
             let generation = shadow.keys.get(&hash()).map_or(0, |key| key.generation);
-            if let Some(action) = act_of(&step, generation, &log) {
-                log.push(entry(u64::try_from(log.len()).unwrap() + 1, action));
+            if let Some(action) = act_of(&step, generation, &log[1..]) {
+                log.push(entry(u64::try_from(log.len()).unwrap(), action));
                 rules::apply(&mut shadow, proposal(log.last().unwrap()));
             }
+            let committed = stored.durable().committed;
+            let next = |last: Option<LogId>| usize::try_from(last.next_index()).unwrap();
+            let new = log[next(stored.durable().last)..].to_vec();
+            stored.append(new, IOFlushed::noop()).now_or_never().unwrap().unwrap();
             match turn {
                 Turn::None => {}
-                Turn::Killed => {
-                    disk.crash();
-                    replica = StateMachine::open(disk.open_store().unwrap().1).unwrap();
-                }
-                Turn::PowerCut => {
-                    disk.power_cut(0);
-                    replica = StateMachine::open(disk.open_store().unwrap().1).unwrap();
+                Turn::Killed | Turn::PowerCut => {
+                    match turn {
+                        Turn::PowerCut => disk.power_cut(0),
+                        Turn::None | Turn::Killed | Turn::Snapshot => disk.crash(),
+                    }
+                    stored = disk.open_store().unwrap();
+                    replica = StateMachine::open(stored.clone()).unwrap();
+                    assert_eq!(replica.reader().state().applied(), committed);
                 }
                 Turn::Snapshot => {
                     let (meta, bytes) = snapshot(&mut replica);
-                    if applied(&late) <= applied(&replica) {
-                        install(&mut late, &meta, &bytes).unwrap();
-                        assert_eq!(*late.reader().state(), *replica.reader().state());
-                    }
+                    install(&mut late, &meta, &bytes).unwrap();
+                    assert_eq!(*late.reader().state(), *replica.reader().state());
                 }
             }
-            let done = usize::try_from(applied(&replica)).unwrap();
+            let last = log.last().map(|entry| entry.log_id);
+            stored.save_committed(last).now_or_never().unwrap().unwrap();
+            let done = next(replica.reader().state().applied());
             apply(&mut replica, &log[done..]).unwrap();
             assert_eq!(*replica.reader().state(), shadow);
         }
@@ -182,88 +205,8 @@ fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
 }
 
 #[test]
-fn an_advance_writes_little_however_many_keys_there_are() {
-    let cost = |keys: usize| {
-        let disk = MemoryDisk::new();
-        let mut machine = StateMachine::open(disk.open_store().unwrap().1).unwrap();
-        let fresh = || {
-            SecretKey::generate(Curve::Ed25519)
-                .unwrap()
-                .public_key()
-                .clone()
-        };
-        let mut actions = vec![enroll(enrollment())];
-        actions.extend((1..keys).map(|_| {
-            enroll(Enrollment {
-                public_key: fresh(),
-                ..enrollment()
-            })
-        }));
-        let entries: Vec<_> = (1..)
-            .zip(actions)
-            .map(|(index, action)| entry(index, action))
-            .collect();
-        apply(&mut machine, &entries).unwrap();
-        disk.sync();
-        let advance = Action::Advance(block(level_round(5, 0), message(1)));
-        apply(&mut machine, &[entry(1000, advance)]).unwrap();
-        disk.unsynced_bytes()
-    };
-    let bytes = cost(1);
-    assert!(bytes < 200, "{bytes} bytes");
-    assert_eq!(cost(500), bytes);
-}
-
-#[test]
-fn one_batch_of_entries_is_one_write() {
-    let disk = MemoryDisk::new();
-    let mut machine = StateMachine::open(disk.open_store().unwrap().1).unwrap();
-    let voters = Membership::new(
-        vec![BTreeSet::from([1])],
-        std::collections::BTreeMap::from([(1, Member::default())]),
-    )
-    .unwrap();
-    let mut entries = vec![
-        Entry {
-            log_id: at(1),
-            payload: EntryPayload::Membership(voters.clone()),
-        },
-        Entry {
-            log_id: at(2),
-            payload: EntryPayload::Blank,
-        },
-        entry(3, enroll(enrollment())),
-    ];
-    entries.extend((4..40).map(|index| {
-        let level = u32::try_from(index).unwrap();
-        entry(
-            index,
-            Action::Advance(block(level_round(level, 0), message(1))),
-        )
-    }));
-    apply(&mut machine, &entries).unwrap();
-    assert_eq!(disk.unsynced(), 1);
-    let StateContent {
-        rows,
-        applied,
-        membership,
-    } = disk.open_store().unwrap().1.load().unwrap();
-    assert_eq!(applied, Some(at(39)));
-    let membership = membership.unwrap();
-    assert_eq!(
-        rows.len(),
-        5,
-        "the cluster, the hash, the key, one watermark, and the node"
-    );
-    assert_eq!(
-        (membership.log_id(), membership.membership()),
-        (&Some(at(1)), &voters)
-    );
-}
-
-#[test]
 fn an_entry_of_a_later_format_stops_the_node_r36() {
-    let (disk, mut machine) = with(vec![enroll(enrollment())]);
+    let (_, mut machine) = with(vec![enroll(enrollment())]);
     let format = FORMAT + 1;
     let later = entry(2, Action::Command(OperatorCommand::Format { format }));
     let after = entry(3, Action::Advance(block(level_round(5, 0), message(1))));
@@ -273,8 +216,4 @@ fn an_entry_of_a_later_format_stops_the_node_r36() {
     let expected = format!("allows format {format}, and this version reads up to {FORMAT}");
     assert!(error.contains(&expected), "{error}");
     assert_eq!(applied(&machine), 1);
-    assert_eq!(
-        disk.open_store().unwrap().1.load().unwrap().applied,
-        Some(at(1))
-    );
 }

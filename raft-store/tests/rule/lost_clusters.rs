@@ -145,9 +145,9 @@ fn a_snapshot_keeps_what_is_known_of_a_lost_cluster() {
         let format = Action::Command(OperatorCommand::Format { format: 2 });
         vec![format, Action::Command(remember(lost))]
     };
-    let (disk, mut machine) = with(actions(lost_cluster()));
+    let (_, mut machine) = with(actions(lost_cluster()));
     let (meta, bytes) = snapshot(&mut machine);
-    let rows = disk.open_store().unwrap().1.load().unwrap().rows;
+    let rows = crate::agreed::rows(&mut machine);
     let name = [b"l".as_slice(), &ID].concat();
     let (_, row) = rows.into_iter().find(|(key, _)| *key == name).unwrap();
     assert_eq!(hex::encode(row), ROW);

@@ -9,7 +9,7 @@ fn a_damaged_snapshot_is_refused_r8() {
         ..enrollment()
     })]);
     let (meta, bytes) = snapshot(&mut machine);
-    let fresh = || StateMachine::open(MemoryDisk::new().open_store().unwrap().1).unwrap();
+    let fresh = || StateMachine::open(MemoryDisk::new().open_store().unwrap()).unwrap();
     install(&mut fresh(), &meta, &bytes).unwrap();
     for place in 0..bytes.len() {
         let mut flipped = bytes.clone();
@@ -83,6 +83,7 @@ fn a_snapshot_that_lowers_a_watermark_is_refused_r2() {
         let (_, mut sender) = began(theirs);
         let (meta, bytes) = snapshot(&mut sender);
         let (disk, mut receiver) = began(ours);
+        snapshot(&mut receiver);
         let before = receiver.reader().state().clone();
         let error = install(&mut receiver, &meta, &bytes)
             .unwrap_err()
@@ -96,7 +97,7 @@ fn a_snapshot_that_lowers_a_watermark_is_refused_r2() {
             assert!(error.contains(&named), "{name}: {error}");
         }
         assert_eq!(*receiver.reader().state(), before, "{name}");
-        let kept = StateMachine::open(disk.open_store().unwrap().1).unwrap();
+        let kept = StateMachine::open(disk.open_store().unwrap()).unwrap();
         assert_eq!(*kept.reader().state(), before, "{name}");
     }
 }

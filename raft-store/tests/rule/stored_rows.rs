@@ -1,6 +1,46 @@
-//! Tests the rows of the state on disk.
+//! Tests the rows of the state: in a snapshot, and in the database of versions up to 0.4.0.
+
+use raft_store::rocks;
+use raft_store::types::Vote;
+use rocksdb::{DB, Options};
 
 use super::*;
+
+type Row = (Vec<u8>, Vec<u8>);
+
+/// Opens a database that an earlier version has left with these rows. Returns the state at the second start.
+fn open_earlier(rows: Vec<Row>) -> Result<State, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, snapshot) = (dir.path().join("db"), dir.path().join("snapshot"));
+    rocks::create(&path).unwrap();
+    let raw = || DB::open_cf(&Options::default(), &path, ["meta", "log", "state"]).unwrap();
+    let db = raw();
+    let put = |family, key: &[u8], value: Vec<u8>| {
+        db.put_cf(db.cf_handle(family).unwrap(), key, value)
+            .unwrap();
+    };
+    put(
+        "meta",
+        b"vote",
+        codec::encode_form(&Vote::new(1, 1)).unwrap(),
+    );
+    put("meta", b"purged", codec::encode_form(&at(2)).unwrap());
+    put("state", b"applied", codec::encode_form(&at(2)).unwrap());
+    for (name, value) in rows {
+        put("state", &[b"row/", name.as_slice()].concat(), value);
+    }
+    drop(db);
+    let open = || StateMachine::open(rocks::open(&path, &snapshot, None).unwrap());
+    open().map_err(|error| error.to_string())?;
+    let db = raw();
+    let state = db.cf_handle("state").unwrap();
+    assert_eq!(
+        db.iterator_cf(state, rocksdb::IteratorMode::Start).count(),
+        0
+    );
+    drop(db);
+    Ok(open().unwrap().reader().state().clone())
+}
 
 #[test]
 fn a_missing_or_damaged_row_is_refused_r8() {
@@ -8,24 +48,15 @@ fn a_missing_or_damaged_row_is_refused_r8() {
         enroll(enrollment()),
         Action::Advance(block(level_round(5, 0), message(1))),
     ];
-    let (disk, _) = with(actions);
-    let rows = disk.open_store().unwrap().1.load().unwrap().rows;
+    let (_, mut machine) = with(actions);
+    let rows = rows(&mut machine);
     let [cluster, hash, key, watermark] = rows.as_slice() else {
         panic!("{rows:?}")
     };
-    let with_rows = |rows: Vec<Row>| {
-        let (_, state) = MemoryDisk::new().open_store().unwrap();
-        let loaded = StateContent {
-            rows,
-            applied: Some(at(2)),
-            ..StateContent::default()
-        };
-        state.replace(loaded).unwrap();
-        StateMachine::open(state)
-            .map(|_| ())
-            .map_err(|error| error.to_string())
-    };
-    assert_eq!(with_rows(rows.clone()), Ok(()));
+    assert_eq!(
+        open_earlier(rows.clone()).unwrap(),
+        *machine.reader().state()
+    );
     let flipped = |(name, value): &Row| {
         let mut value = value.clone();
         *value.last_mut().unwrap() ^= 1;
@@ -84,7 +115,7 @@ fn a_missing_or_damaged_row_is_refused_r8() {
             "is unknown",
         ),
     ] {
-        let error = with_rows(rows).expect_err(case);
+        let error = open_earlier(rows).expect_err(case);
         assert!(error.contains(text), "{case}: {error}");
     }
 }
@@ -96,7 +127,7 @@ fn the_bytes_of_a_row_never_change_r34() {
         advance: block(level_round(5, 0), message(1)),
         signature: signature(5),
     });
-    let (disk, mut machine) = with(vec![
+    let (_, mut machine) = with(vec![
         enroll(Enrollment {
             imports: vec![import(2, Some(1))],
             ..enrollment()
@@ -116,7 +147,7 @@ fn the_bytes_of_a_row_never_change_r34() {
     };
     apply(&mut machine, &[first_node]).unwrap();
     let mut found = String::new();
-    for (name, value) in disk.open_store().unwrap().1.load().unwrap().rows {
+    for (name, value) in rows(&mut machine) {
         found.push_str(&format!("{}: {}\n", hex::encode(name), hex::encode(value)));
     }
     assert_eq!(found, include_str!("golden_rows.txt"));

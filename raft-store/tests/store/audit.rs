@@ -125,7 +125,7 @@ fn enroll(key: &PublicKey) -> Action {
 async fn a_vote_is_reported_once_it_is_durable() {
     let (_keep, path) = dir();
     let (notes, auditor) = watched();
-    let (mut log, _state) = open(&path).open_store(&auditor).unwrap();
+    let mut log = open(&path).open_store(&auditor).unwrap();
     notes.take();
     log.save_vote(&vote(3, 1)).await.unwrap();
     assert!(
@@ -145,7 +145,7 @@ async fn durable_and_truncated_entries_are_reported_in_order() {
     let (_keep, path) = dir();
     let (notes, auditor) = watched();
     let key = SecretKey::generate(Curve::Ed25519).unwrap();
-    let (mut log, _state) = open(&path).open_store(&auditor).unwrap();
+    let mut log = open(&path).open_store(&auditor).unwrap();
     notes.take();
     let asked = Action::Advance(advance(key.public_key(), 7));
     log.blocking_append([entries::entry(1, 0), entry(1, asked)])
@@ -172,7 +172,7 @@ async fn a_start_reports_entries_after_the_rollback_guard() {
     let nobody = Auditor::default();
     {
         let dir = open(&path);
-        let (mut log, _state) = dir.open_store(&nobody).unwrap();
+        let mut log = dir.open_store(&nobody).unwrap();
         log.save_vote(&entries::vote(1, 1)).await.unwrap();
         entries::append(&mut log, 1, 0, 4).await;
         log.save_committed(Some(id(1, 1))).await.unwrap();
@@ -192,8 +192,8 @@ async fn a_start_reports_entries_after_the_rollback_guard() {
 }
 
 fn machine(auditor: &Auditor) -> StateMachine {
-    let (_log, state) = MemoryDisk::new().open_store().unwrap();
-    StateMachine::open(state)
+    let log = MemoryDisk::new().open_store().unwrap();
+    StateMachine::open(log)
         .unwrap()
         .with_auditor(auditor.clone())
 }

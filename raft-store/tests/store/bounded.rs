@@ -2,18 +2,13 @@
 
 use std::{fs, path::Path};
 
-use crate::entries::{TestDir, entry, id, vote};
+use crate::entries::{TestDir, entry, id, meta, vote};
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
-use raft_store::{
-    codec,
-    database::StateContent,
-    types::{SnapshotMeta, StoredMembership},
-};
 
 const ADVANCES: u64 = 1_000_000;
 /// Entries in one append, as on a busy node with group commit.
 const GROUP: u64 = 1_000;
-/// Entries between snapshots, as in the configuration of the node.
+/// Entries between snapshots.
 const SNAPSHOT_EVERY: u64 = 10_000;
 const LIMIT: u64 = 48 << 20;
 
@@ -32,7 +27,7 @@ fn size(path: &Path) -> u64 {
 #[tokio::test]
 async fn a_million_advances_need_limited_space() {
     let test_dir = TestDir::new();
-    let (mut log, state) = test_dir.open().unwrap();
+    let mut log = test_dir.open().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     let mut largest = 0;
     for start in (0..ADVANCES).step_by(usize::try_from(GROUP).unwrap()) {
@@ -41,31 +36,16 @@ async fn a_million_advances_need_limited_space() {
             .await
             .unwrap();
         log.save_committed(Some(id(1, last))).await.unwrap();
-        let value = codec::encode(&[last; 12]).unwrap();
-        let rows = vec![(b"a watermark".to_vec(), value)];
-        state
-            .write(StateContent {
-                rows,
-                applied: Some(id(1, last)),
-                membership: None,
-            })
-            .unwrap();
         if (last + 1).is_multiple_of(SNAPSHOT_EVERY) {
-            let last_membership = StoredMembership::default();
-            let meta = SnapshotMeta {
-                last_log_id: Some(id(1, last)),
-                last_membership,
-            };
-            state.publish_snapshot(&meta, &[7; 1000]).unwrap();
+            log.publish_snapshot(&meta(1, last), &[7; 1000]).unwrap();
             log.purge(id(1, last - 1_000)).await.unwrap();
             largest = largest.max(size(test_dir.db().parent().unwrap()));
         }
     }
     println!("{ADVANCES} advances: at most {} MiB on disk", largest >> 20);
     assert!(largest < LIMIT, "{largest} bytes");
-    drop((log, state));
-    let (mut log, state) = test_dir.open().unwrap();
-    assert_eq!(state.load().unwrap().applied, Some(id(1, ADVANCES - 1)));
+    drop(log);
+    let mut log = test_dir.open().unwrap();
     let found = crate::entries::indexes(&mut log).await;
     assert_eq!(found, (ADVANCES - 1_000..ADVANCES).collect::<Vec<_>>());
 }

@@ -63,7 +63,7 @@ impl TestDir {
 /// Returns the data directory of a node that voted, committed ten entries and was stopped.
 async fn worked(test_dir: &TestDir, mirror: Option<&Path>, term: u64, from: u64, to: u64) {
     let dir = DataDir::open(&test_dir.path, mirror).unwrap();
-    let (mut log, _state) = dir.open_store(&Auditor::default()).unwrap();
+    let mut log = dir.open_store(&Auditor::default()).unwrap();
     log.save_vote(&vote(term, 1)).await.unwrap();
     append(&mut log, term, from, to).await;
     log.save_committed(Some(id(term, to - 1))).await.unwrap();
@@ -332,9 +332,9 @@ async fn a_database_that_lost_its_vote_is_refused_r11() {
     worked(&test_dir, None, 1, 0, 10).await;
     copy(&test_dir.file("db"), &test_dir.beside("old"));
     let dir = test_dir.open().unwrap();
-    let (mut log, state) = dir.open_store(&Auditor::default()).unwrap();
+    let mut log = dir.open_store(&Auditor::default()).unwrap();
     log.save_vote(&vote(4, 2)).await.unwrap();
-    drop((log, state, dir));
+    drop((log, dir));
     fs::remove_dir_all(test_dir.file("db")).unwrap();
     copy(&test_dir.beside("old"), &test_dir.file("db"));
     let error = test_dir.rollback();
@@ -401,15 +401,24 @@ async fn a_missing_or_foreign_copy_of_the_guard_is_refused() {
         .unwrap();
 }
 
+/// No later append has written it.
+#[tokio::test]
+async fn the_last_committed_entry_is_known_after_a_restart() {
+    let test_dir = TestDir::made();
+    worked(&test_dir, None, 1, 0, 10).await;
+    let log = test_dir.open().unwrap().open_store(&Auditor::default());
+    assert_eq!(log.unwrap().durable().committed, Some(id(1, 9)));
+}
+
 #[tokio::test]
 async fn the_guard_allows_truncating_uncommitted_entries() {
     let test_dir = TestDir::made();
     worked(&test_dir, None, 1, 0, 10).await;
     let dir = test_dir.open().unwrap();
-    let (mut log, state) = dir.open_store(&Auditor::default()).unwrap();
+    let mut log = dir.open_store(&Auditor::default()).unwrap();
     append(&mut log, 1, 10, 15).await;
     log.truncate_after(Some(id(1, 9))).await.unwrap();
-    drop((log, state, dir));
+    drop((log, dir));
     test_dir
         .open()
         .unwrap()

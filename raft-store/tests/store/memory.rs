@@ -2,7 +2,7 @@
 
 use crate::entries::{append, id, indexes, start_append, vote};
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
-use raft_store::{codec, database::Log, database::StateContent, memory::MemoryDisk};
+use raft_store::{database::Log, memory::MemoryDisk};
 
 async fn read(log: &mut Log) -> Vec<u64> {
     let found = log.try_get_log_entries(0..).await.unwrap();
@@ -12,20 +12,11 @@ async fn read(log: &mut Log) -> Vec<u64> {
 #[tokio::test]
 async fn a_power_cut_drops_unsynced_writes() {
     let disk = MemoryDisk::new();
-    let (mut log, state) = disk.open_store().unwrap();
+    let mut log = disk.open_store().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     drop(start_append(&mut log, 0).await);
     disk.hold_syncs(true);
     let waiting = start_append(&mut log, 1).await;
-    let value = codec::encode(&1u8).unwrap();
-    let rows = vec![(vec![1], value)];
-    state
-        .write(StateContent {
-            rows,
-            applied: Some(id(1, 0)),
-            membership: None,
-        })
-        .unwrap();
     assert_eq!(
         read(&mut log).await,
         [0, 1],
@@ -34,21 +25,20 @@ async fn a_power_cut_drops_unsynced_writes() {
     disk.power_cut(0);
     disk.hold_syncs(false);
     waiting.await.unwrap_err();
-    let (mut log, state) = disk.open_store().unwrap();
+    let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
-    assert_eq!(state.load().unwrap().applied, None);
 }
 
 #[tokio::test]
 async fn a_start_syncs_what_a_crash_left() {
     let disk = MemoryDisk::new();
-    let (mut log, _state) = disk.open_store().unwrap();
+    let mut log = disk.open_store().unwrap();
     disk.hold_syncs(true);
     let waiting = start_append(&mut log, 0).await;
     disk.crash();
     waiting.await.unwrap_err();
-    let (mut log, _state) = disk.open_store().unwrap();
+    let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);
     assert_eq!(
         disk.unsynced(),
@@ -56,7 +46,7 @@ async fn a_start_syncs_what_a_crash_left() {
         "nothing read at open may count before it is synced"
     );
     disk.power_cut(0);
-    let (mut log, _state) = disk.open_store().unwrap();
+    let mut log = disk.open_store().unwrap();
     assert_eq!(read(&mut log).await, [0]);
 }
 
@@ -64,13 +54,13 @@ async fn a_start_syncs_what_a_crash_left() {
 async fn a_partial_power_cut_leaves_a_prefix() {
     for survivors in 0..=3 {
         let disk = MemoryDisk::new();
-        let (mut log, _state) = disk.open_store().unwrap();
+        let mut log = disk.open_store().unwrap();
         disk.hold_syncs(true);
         for index in 0..3 {
             drop(start_append(&mut log, index).await);
         }
         disk.power_cut(survivors);
-        let (mut log, _state) = disk.open_store().unwrap();
+        let mut log = disk.open_store().unwrap();
         assert_eq!(read(&mut log).await.len(), survivors);
     }
 }
@@ -78,9 +68,9 @@ async fn a_partial_power_cut_leaves_a_prefix() {
 #[tokio::test]
 async fn an_ended_process_cannot_write() {
     let disk = MemoryDisk::new();
-    let (mut ghost, _state) = disk.open_store().unwrap();
+    let mut ghost = disk.open_store().unwrap();
     disk.crash();
-    let (mut log, _state) = disk.open_store().unwrap();
+    let mut log = disk.open_store().unwrap();
     ghost.save_vote(&vote(9, 9)).await.unwrap_err();
     assert_eq!(log.read_vote().await.unwrap(), None);
 }
@@ -88,13 +78,13 @@ async fn an_ended_process_cannot_write() {
 #[tokio::test]
 async fn both_stores_refuse_to_truncate_committed_entries() {
     let test_dir = crate::entries::TestDir::new();
-    let (mut on_disk, _rocks) = test_dir.open().unwrap();
+    let mut on_disk = test_dir.open().unwrap();
     append(&mut on_disk, 1, 0, 3).await;
     on_disk.save_committed(Some(id(1, 2))).await.unwrap();
     on_disk.truncate_after(Some(id(1, 1))).await.unwrap_err();
     assert_eq!(indexes(&mut on_disk).await.len(), 3);
 
-    let (mut in_memory, _state) = MemoryDisk::new().open_store().unwrap();
+    let mut in_memory = MemoryDisk::new().open_store().unwrap();
     for index in 0..3 {
         drop(start_append(&mut in_memory, index).await);
     }
@@ -106,7 +96,7 @@ async fn both_stores_refuse_to_truncate_committed_entries() {
 #[tokio::test]
 async fn a_running_log_returns_what_is_on_its_disk() {
     let disk = MemoryDisk::new();
-    let (mut log, state) = disk.open_store().unwrap();
+    let mut log = disk.open_store().unwrap();
     append(&mut log, 1, 0, 6).await;
     log.truncate_after(Some(id(1, 2))).await.unwrap();
     assert_eq!(indexes(&mut log).await, [0, 1, 2]);
@@ -114,8 +104,8 @@ async fn a_running_log_returns_what_is_on_its_disk() {
     log.purge(id(1, 0)).await.unwrap();
     let running = log.try_get_log_entries(0..).await.unwrap();
     let last = log.try_get_log_entries(4..9).await.unwrap();
-    drop((log, state));
-    let (mut log, _state) = disk.open_store().unwrap();
+    drop(log);
+    let mut log = disk.open_store().unwrap();
     let stored = log.try_get_log_entries(0..).await.unwrap();
     assert_eq!(running, stored);
     assert_eq!(running.len(), 4, "{running:?}");

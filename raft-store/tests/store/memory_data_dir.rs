@@ -47,7 +47,7 @@ fn made() -> MemoryDisk {
 
 fn open(disk: &MemoryDisk) -> (DataDir, Log) {
     let dir = disk.open_node([1; 16]).unwrap();
-    let (log, _state) = dir.open_store(&Auditor::default()).unwrap();
+    let log = dir.open_store(&Auditor::default()).unwrap();
     (dir, log)
 }
 

@@ -25,7 +25,8 @@ fn the_data_of_every_released_version_is_whole_r34() {
         unpack(&release, root.path());
         for id in 1..=3 {
             let data_dir = root.path().join(format!("node{id}/data"));
-            let state = state(&data_dir);
+            let (state, converted) = (state(&data_dir), state(&data_dir));
+            assert_eq!(state, converted);
             let place = format!("{}, node {id}", release.display());
             let voters = state.nodes.values().map(|node| node.status);
             assert_eq!(
@@ -77,14 +78,13 @@ fn oldest() -> (PathBuf, TempDir) {
 async fn a_converted_node_has_a_snapshot_instead_of_old_entries_r34() {
     let (path, _root) = oldest();
     let node = DataDir::open(&path, None).unwrap();
-    let (mut log, rows) = node.open_store(&Auditor::default()).unwrap();
-    let applied = rows.load().unwrap().applied;
+    let mut log = node.open_store(&Auditor::default()).unwrap();
+    let applied = log.snapshot().unwrap().unwrap().0.last_log_id;
     assert!(applied.is_some());
     assert_eq!(
         log.get_log_state().await.unwrap().last_purged_log_id,
         applied
     );
-    assert_eq!(rows.snapshot().unwrap().unwrap().0.last_log_id, applied);
 }
 
 #[test]

@@ -1,47 +1,22 @@
 //! Tests the RocksDB store: what it reads back, what it refuses to open, and which row it names.
 
-use crate::entries::{TestDir, append, entry, id, indexes, vote};
+use crate::entries::{TestDir, append, entry, id, indexes, large_entry, meta, vote};
 use openraft::{
     RaftLogReader as _,
-    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
+    storage::{IOFlushed, RaftLogStorage as _, RaftLogStorageExt as _},
 };
-use raft_store::{
-    codec,
-    database::StoreError,
-    database::{Row, StateContent},
-    rocks,
-    types::{SnapshotMeta, StoredMembership},
-};
+use raft_store::{codec, database::StoreError, rocks};
 use rocksdb::{DB, Options};
 
 const FAMILIES: [&str; 3] = ["meta", "log", "state"];
 
-fn row(key: u8, value: u64) -> Row {
-    (vec![key], codec::encode(&value).unwrap())
-}
-
-fn changes(rows: Vec<Row>, index: u64) -> StateContent {
-    StateContent {
-        rows,
-        applied: Some(id(1, index)),
-        membership: None,
-    }
-}
-
-fn meta(index: u64) -> SnapshotMeta {
-    SnapshotMeta {
-        last_log_id: Some(id(1, index)),
-        last_membership: StoredMembership::default(),
-    }
-}
-
-/// Returns a store with a vote, ten entries, and a state that has applied eight of them.
+/// Returns a store with a vote, ten entries, and a snapshot of eight of them.
 async fn filled() -> TestDir {
     let test_dir = TestDir::new();
-    let (mut log, state) = test_dir.open().unwrap();
+    let mut log = test_dir.open().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     append(&mut log, 1, 0, 10).await;
-    state.write(changes(vec![row(1, 7), row(2, 8)], 7)).unwrap();
+    log.publish_snapshot(&meta(1, 7), b"the state").unwrap();
     test_dir
 }
 
@@ -66,7 +41,7 @@ fn put(db: &DB, family: &str, key: &[u8], value: &[u8]) {
 #[tokio::test]
 async fn a_restart_finds_everything_written() {
     let test_dir = filled().await;
-    let (mut log, state) = test_dir.open().unwrap();
+    let mut log = test_dir.open().unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
     assert_eq!(indexes(&mut log).await, (0..10).collect::<Vec<_>>());
     assert_eq!(
@@ -74,9 +49,7 @@ async fn a_restart_finds_everything_written() {
         Some(id(1, 9))
     );
     assert_eq!(log.durable().last, Some(id(1, 9)));
-    let loaded = state.load().unwrap();
-    assert_eq!(loaded.applied, Some(id(1, 7)));
-    assert_eq!(loaded.rows.len(), 2);
+    assert_eq!(log.snapshot().unwrap().unwrap().0, meta(1, 7));
 }
 
 #[tokio::test]
@@ -150,31 +123,39 @@ async fn a_vote_below_the_log_is_refused() {
 }
 
 #[tokio::test]
-async fn a_changed_state_row_is_refused() {
-    let text = after(|db| put(db, "state", b"row/\x01", b"\x01....watermark")).await;
-    assert!(text.contains("state row"), "{text}");
-}
-
-#[tokio::test]
 async fn a_state_ahead_of_the_log_needs_a_snapshot() {
     let ahead = codec::encode_form(&id(1, 20)).unwrap();
     let text = after(|db| put(db, "state", b"applied", &ahead)).await;
     assert!(text.contains("but the log ends at"), "{text}");
 
     let test_dir = filled().await;
-    let (_log, state) = test_dir.open().unwrap();
-    let rows = vec![(vec![3], codec::encode(&9u64).unwrap())];
-    let loaded = StateContent {
-        rows,
-        applied: Some(id(1, 20)),
-        ..StateContent::default()
-    };
-    state.publish_snapshot(&meta(20), b"state at 20").unwrap();
-    state.replace(loaded).unwrap();
-    drop((_log, state)); // killed before the log was purged
-    let (_log, state) = test_dir.open().unwrap();
-    assert_eq!(state.load().unwrap().applied, Some(id(1, 20)));
-    assert_eq!(state.load().unwrap().rows.len(), 1, "replaced, not merged");
+    let log = test_dir.open().unwrap();
+    log.publish_snapshot(&meta(1, 20), b"state at 20").unwrap();
+    drop(log); // killed before the log was purged
+    let log = test_dir.open().unwrap();
+    assert_eq!(log.snapshot().unwrap().unwrap().0, meta(1, 20));
+}
+
+#[tokio::test]
+async fn a_purged_log_without_its_snapshot_is_refused_r8() {
+    let test_dir = filled().await;
+    test_dir.open().unwrap().purge(id(1, 3)).await.unwrap();
+    std::fs::remove_file(test_dir.snapshot()).unwrap();
+    let error = test_dir.open().unwrap_err();
+    assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
+    assert!(error.to_string().contains("snapshot"), "{error}");
+}
+
+/// More than the log keeps in memory, so each read has to join two parts.
+#[tokio::test]
+async fn entries_can_be_read_while_they_are_written() {
+    let test_dir = TestDir::new();
+    let mut log = test_dir.open().unwrap();
+    for index in 0..30 {
+        let entries = [large_entry(1, index, 200 << 10)];
+        log.append(entries, IOFlushed::noop()).await.unwrap();
+        assert_eq!(indexes(&mut log).await, (0..=index).collect::<Vec<_>>());
+    }
 }
 
 #[tokio::test]
@@ -187,33 +168,33 @@ async fn a_log_purged_beyond_the_state_is_refused() {
 #[tokio::test]
 async fn a_committed_entry_is_never_truncated() {
     let test_dir = filled().await;
-    let (mut log, _state) = test_dir.open().unwrap();
+    let mut log = test_dir.open().unwrap();
     log.save_committed(Some(id(1, 7))).await.unwrap();
     log.truncate_after(Some(id(1, 6))).await.unwrap_err();
     assert_eq!(indexes(&mut log).await.len(), 10);
     log.truncate_after(Some(id(1, 7))).await.unwrap();
     assert_eq!(log.durable().last, Some(id(1, 7)));
     assert_eq!(indexes(&mut log).await, (0..8).collect::<Vec<_>>());
-    drop((log, _state));
-    let (mut log, _state) = test_dir.open().unwrap();
+    drop(log);
+    let mut log = test_dir.open().unwrap();
     assert_eq!(indexes(&mut log).await, (0..8).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 async fn purged_entries_cannot_be_read() {
     let test_dir = TestDir::new();
-    let (mut log, state) = test_dir.open().unwrap();
+    let mut log = test_dir.open().unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     log.blocking_append((0..3000).map(|index| entry(1, index)))
         .await
         .unwrap();
-    state.write(changes(vec![row(1, 1)], 2999)).unwrap();
+    log.publish_snapshot(&meta(1, 2999), b"the state").unwrap();
     for upto in [10, 500, 1500, 1600] {
         log.purge(id(1, upto)).await.unwrap();
         assert_eq!(indexes(&mut log).await.first(), Some(&(upto + 1)));
     }
-    drop((log, state));
-    let (mut log, _state) = test_dir.open().unwrap();
+    drop(log);
+    let mut log = test_dir.open().unwrap();
     assert_eq!(indexes(&mut log).await, (1601..3000).collect::<Vec<_>>());
     log.purge(id(1, 2999)).await.unwrap();
     assert_eq!(
@@ -221,15 +202,15 @@ async fn purged_entries_cannot_be_read() {
         Some(id(1, 2999))
     );
     append(&mut log, 1, 3000, 3002).await;
-    drop((log, _state));
-    let (mut log, _state) = test_dir.open().unwrap();
+    drop(log);
+    let mut log = test_dir.open().unwrap();
     assert_eq!(indexes(&mut log).await, [3000, 3001]);
 }
 
 #[tokio::test]
 async fn a_read_for_replication_stays_below_a_message() {
     let test_dir = TestDir::new();
-    let (mut log, _state) = test_dir.open().unwrap();
+    let mut log = test_dir.open().unwrap();
     let count = 100_000;
     log.blocking_append((0..count).map(|index| entry(1, index)))
         .await
@@ -248,7 +229,7 @@ async fn a_read_for_replication_stays_below_a_message() {
 #[tokio::test]
 async fn a_log_reports_only_durable_committed_entries() {
     let test_dir = filled().await;
-    let (mut log, _state) = test_dir.open().unwrap();
+    let mut log = test_dir.open().unwrap();
     assert_eq!(
         log.durable().committed,
         None,
@@ -267,12 +248,11 @@ async fn a_log_reports_only_durable_committed_entries() {
 #[tokio::test]
 async fn a_snapshot_is_never_replaced_by_an_older_one() {
     let test_dir = filled().await;
-    let (_log, state) = test_dir.open().unwrap();
-    state.publish_snapshot(&meta(8), b"newer").unwrap();
-    state
-        .publish_snapshot(&meta(5), b"older, built late")
+    let log = test_dir.open().unwrap();
+    log.publish_snapshot(&meta(1, 8), b"newer").unwrap();
+    log.publish_snapshot(&meta(1, 5), b"older, built late")
         .unwrap();
-    let (found, bytes) = state.snapshot().unwrap().unwrap();
+    let (found, bytes) = log.snapshot().unwrap().unwrap();
     assert_eq!(
         (found.last_log_id, bytes.as_slice()),
         (Some(id(1, 8)), &b"newer"[..])
@@ -282,9 +262,9 @@ async fn a_snapshot_is_never_replaced_by_an_older_one() {
 #[tokio::test]
 async fn a_damaged_snapshot_file_is_refused_by_name_r8() {
     let test_dir = filled().await;
-    let (log, state) = test_dir.open().unwrap();
-    state.publish_snapshot(&meta(8), b"the state").unwrap();
-    drop((log, state));
+    let log = test_dir.open().unwrap();
+    log.publish_snapshot(&meta(1, 8), b"the state").unwrap();
+    drop(log);
     let whole = std::fs::read(test_dir.snapshot()).unwrap();
     let mut damaged: Vec<Vec<u8>> = (0..whole.len()).map(|cut| whole[..cut].to_vec()).collect();
     damaged.push([&whole[..], b"x"].concat());

@@ -14,9 +14,8 @@ impl StoreBuilder<Types, Log, StateMachine, tempfile::TempDir> for OnDisk {
     async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         rocks::create(&dir.path().join("db")).unwrap();
-        let (log, state) =
-            rocks::open(&dir.path().join("db"), &dir.path().join("snapshot"), None).unwrap();
-        Ok((dir, log, StateMachine::open(state).unwrap()))
+        let log = rocks::open(&dir.path().join("db"), &dir.path().join("snapshot"), None).unwrap();
+        Ok((dir, log.clone(), StateMachine::open(log).unwrap()))
     }
 }
 
@@ -24,8 +23,8 @@ struct InMemory;
 
 impl StoreBuilder<Types, Log, StateMachine> for InMemory {
     async fn build(&self) -> Result<((), Log, StateMachine), StorageError<Types>> {
-        let (log, state) = MemoryDisk::new().open_store().unwrap();
-        Ok(((), log, StateMachine::open(state).unwrap()))
+        let log = MemoryDisk::new().open_store().unwrap();
+        Ok(((), log.clone(), StateMachine::open(log).unwrap()))
     }
 }
 

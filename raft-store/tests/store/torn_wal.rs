@@ -9,14 +9,15 @@ use std::{
 };
 
 use crate::copied::copy;
-use crate::entries::{append, id, indexes, vote};
-use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
+use crate::entries::{append, indexes, large_entry, vote};
+use openraft::{
+    RaftLogReader as _,
+    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
+};
 use raft_store::{
     audit::Auditor,
-    codec,
     data_dir::{DataDir, DataDirError},
-    database::StateContent,
-    database::{Log, StateRows},
+    database::Log,
     rollback_guard::RollbackGuard,
 };
 
@@ -26,7 +27,7 @@ const BLOCK: usize = 32 << 10;
 /// The number of entries that the guard covers.
 const GUARDED: u64 = 60;
 
-type Store = (DataDir, Log, StateRows);
+type Store = (DataDir, Log);
 
 /// A node that was killed, and the position in its log where the guard ends.
 struct Killed {
@@ -45,11 +46,11 @@ impl Killed {
         let whole = keep.path().join("whole");
         DataDir::create(&whole).unwrap();
         // This creates tables, so that the log is not the first one.
-        let (dir, mut log, state) = open(&whole).unwrap();
+        let (dir, mut log) = open(&whole).unwrap();
         log.save_vote(&vote(1, 1)).await.unwrap();
         append(&mut log, 1, 0, 10).await;
-        drop((log, state, dir));
-        let (dir, mut log, _state) = open(&whole).unwrap();
+        drop((log, dir));
+        let (dir, mut log) = open(&whole).unwrap();
         log.save_vote(&vote(2, 1)).await.unwrap();
         append(&mut log, 1, 10, GUARDED).await;
         drop(dir);
@@ -93,18 +94,15 @@ impl Killed {
 
 fn open(path: &Path) -> Result<Store, DataDirError> {
     let dir = DataDir::open(path, None)?;
-    let (log, state) = dir.open_store(&Auditor::default())?;
-    Ok((dir, log, state))
+    let log = dir.open_store(&Auditor::default())?;
+    Ok((dir, log))
 }
 
-/// Writes one row of the state with the given length, as of an entry.
-fn row(key: u8, applied: u64, bytes: usize) -> StateContent {
-    let value = codec::encode(&serde_bytes::ByteBuf::from(vec![key; bytes])).unwrap();
-    StateContent {
-        rows: vec![(vec![key], value)],
-        applied: Some(id(1, applied)),
-        membership: None,
-    }
+/// Appends an entry with more than this number of bytes.
+async fn append_large(log: &mut Log, bytes: usize) {
+    let last = log.durable().last.unwrap();
+    let entry = large_entry(last.leader_id.term, last.index + 1, bytes);
+    log.blocking_append([entry]).await.unwrap();
 }
 
 fn newest_log(path: &Path) -> PathBuf {
@@ -153,7 +151,7 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         };
         copy(&killed.path, &other.path);
         other.hole(at);
-        let (dir, mut log, state) = open(&other.path).unwrap();
+        let (dir, mut log) = open(&other.path).unwrap();
         let torn = log.torn().unwrap().clone();
         assert_eq!(torn.path.parent().unwrap(), other.path.join("db"));
         let readable = usize::try_from(torn.readable).unwrap();
@@ -171,8 +169,8 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
 
         // The node continues from there, and finds no damage later.
         append(&mut log, 1, count, count + 30).await;
-        drop((dir, log, state));
-        let (_folder, mut log, _state) = open(&other.path).unwrap();
+        drop((dir, log));
+        let (_folder, mut log) = open(&other.path).unwrap();
         assert_eq!(log.torn(), None);
         assert_eq!(indexes(&mut log).await, (0..count + 30).collect::<Vec<_>>());
     }
@@ -194,7 +192,7 @@ async fn a_hole_before_the_guard_is_refused_r8() {
         fs::write(newest_log(&killed.path), &sound).unwrap();
     }
     // No entry was committed, so only the number of the last synced write shows the loss.
-    let (_folder, mut log, _state) = open(&killed.path).unwrap();
+    let (_folder, mut log) = open(&killed.path).unwrap();
     assert_eq!(log.durable().committed, None);
     assert_eq!(indexes(&mut log).await.len(), 120);
 }
@@ -208,18 +206,16 @@ async fn a_log_cut_before_the_guard_is_refused_r8() {
     refused_twice(&killed, &["unreadable from byte", "the guard has number"]);
 }
 
-/// The applied state is not synced while a node works, because the log contains it too. It is
-/// synced when the node stops, also if a task still holds the state at that time.
 #[tokio::test]
 async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
     for held in [false, true] {
         let keep = tempfile::tempdir().unwrap();
         let path = keep.path().join("node");
         DataDir::create(&path).unwrap();
-        let (dir, mut log, state) = open(&path).unwrap();
+        let (dir, mut log) = open(&path).unwrap();
         log.save_vote(&vote(1, 1)).await.unwrap();
         append(&mut log, 1, 0, 20).await;
-        state.write(row(1, 1, 4 * SECTOR)).unwrap();
+        append_large(&mut log, 4 * SECTOR).await;
         dir.close();
         let killed = Killed {
             guarded: fs::read(newest_log(&path)).unwrap().len(),
@@ -229,9 +225,9 @@ async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
         };
         if held {
             copy(&path, &killed.path);
-            drop((dir, log, state));
+            drop((dir, log));
         } else {
-            drop((dir, log, state));
+            drop((dir, log));
             copy(&path, &killed.path);
         }
         let sound = fs::read(newest_log(&killed.path)).unwrap();
@@ -246,26 +242,26 @@ async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
     }
 }
 
-/// A row of the state that one apply wrote must not disappear between others. RocksDB by itself
+/// A write must not disappear between others. RocksDB by itself
 /// takes an empty header for the end of a block, and continues in the next one.
 #[tokio::test]
 async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     let keep = tempfile::tempdir().unwrap();
     let path = keep.path().join("node");
     DataDir::create(&path).unwrap();
-    let (dir, mut log, state) = open(&path).unwrap();
+    let (dir, mut log) = open(&path).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     append(&mut log, 1, 0, 1).await;
     drop(dir); // stops writing the rollback guard
-    let apply = |key: u8, bytes: usize| {
-        state.write(row(key, 0, bytes)).unwrap();
+    let mut write = async |bytes: usize| {
+        append_large(&mut log, bytes).await;
         fs::read(newest_log(&path)).unwrap().len()
     };
-    let guarded = apply(1, 100);
-    let from = apply(2, 100);
+    let guarded = write(100).await;
+    let from = write(100).await;
     assert!(guarded < from && from < BLOCK);
-    apply(3, BLOCK - from);
-    apply(4, 100);
+    write(BLOCK - from).await;
+    write(100).await;
     log.save_vote(&vote(2, 1)).await.unwrap();
     let killed = Killed {
         path: keep.path().join("killed"),
@@ -278,10 +274,9 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     let mut bytes = fs::read(&emptied).unwrap();
     bytes[guarded..BLOCK].fill(0);
     fs::write(&emptied, bytes).unwrap();
-    let (_folder, log, state) = open(&killed.path).unwrap();
-    let rows = state.load().unwrap().rows;
-    let keys: Vec<Vec<u8>> = rows.into_iter().map(|(key, _value)| key).collect();
-    assert_eq!(keys, [[1]], "a later row was read over a missing one");
+    let (_folder, mut log) = open(&killed.path).unwrap();
+    assert_eq!(indexes(&mut log).await, [0, 1]);
+    assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
     assert!(log.torn().is_some());
 }
 
@@ -292,7 +287,7 @@ async fn a_hole_between_two_logs_is_refused_r8() {
     let keep = tempfile::tempdir().unwrap();
     let path = keep.path().join("node");
     DataDir::create(&path).unwrap();
-    let (dir, mut log, state) = open(&path).unwrap();
+    let (dir, mut log) = open(&path).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
     append(&mut log, 1, 0, 10).await;
     drop(dir); // stops writing the rollback guard
@@ -300,13 +295,9 @@ async fn a_hole_between_two_logs_is_refused_r8() {
     copy(&path, &killed);
     let older = newest_log(&path);
     let mut ends = Vec::new();
-    let mut keys = Vec::new();
     while newest_log(&path) == older {
         ends.push(fs::read(&older).unwrap().len());
-        keys.push(vec![u8::try_from(ends.len()).unwrap()]);
-        state
-            .write(row(keys.last().unwrap()[0], 1, 1 << 20))
-            .unwrap();
+        append_large(&mut log, 1 << 20).await;
     }
     let in_killed = |log: &Path| killed.join("db").join(log.file_name().unwrap());
     let newer = newest_log(&path);
@@ -317,7 +308,7 @@ async fn a_hole_between_two_logs_is_refused_r8() {
         guarded: 0,
         synced: 0,
     };
-    let written = fs::read(&older).unwrap();
+    let (written, entries) = (fs::read(&older).unwrap(), 10 + ends.len());
     let whole = ends.pop().unwrap();
     assert!(ends.len() > 1 && whole == written.len());
     for end in ends {
@@ -329,10 +320,8 @@ async fn a_hole_between_two_logs_is_refused_r8() {
         refused_twice(&killed, &[&missing]);
     }
     fs::write(in_killed(&older), written).unwrap();
-    let (_folder, _log, state) = open(&killed.path).unwrap();
-    let rows = state.load().unwrap().rows;
-    let found: Vec<Vec<u8>> = rows.into_iter().map(|(key, _value)| key).collect();
-    assert_eq!(found, keys);
+    let (_folder, mut log) = open(&killed.path).unwrap();
+    assert_eq!(indexes(&mut log).await.len(), entries);
 }
 
 /// The reverse: the logs that RocksDB leaves when it is closed (here) or killed (`kill_store.rs`)
@@ -343,14 +332,15 @@ async fn a_node_that_closed_with_two_logs_starts_again_r8() {
     let path = keep.path().join("node");
     DataDir::create(&path).unwrap();
     for term in 1..5 {
-        let (dir, mut log, state) = open(&path).unwrap();
+        let (dir, mut log) = open(&path).unwrap();
         log.save_vote(&vote(term, 1)).await.unwrap();
-        append(&mut log, term, term * 10 - 10, term * 10).await;
+        let next = log.durable().last.map_or(0, |last| last.index + 1);
+        append(&mut log, term, next, next + 10).await;
         let older = newest_log(&path);
         while newest_log(&path) == older {
-            state.write(row(1, 0, 1 << 20)).unwrap();
+            append_large(&mut log, 1 << 20).await;
         }
-        drop((dir, log, state));
+        drop((dir, log));
         assert!(older.exists(), "two logs are left");
     }
 }
@@ -410,6 +400,6 @@ async fn without_a_number_in_the_guard_nothing_is_cut_r8() {
     let log = newest_log(&killed.path);
     assert_eq!(killed.bytes().get(&log), before.get(&log));
     fs::write(&log, sound).unwrap();
-    let (_folder, mut log, _state) = open(&killed.path).unwrap();
+    let (_folder, mut log) = open(&killed.path).unwrap();
     assert_eq!(indexes(&mut log).await.len(), 120);
 }

@@ -10,15 +10,16 @@ use std::{
 };
 
 use crate::copied::copy;
-use crate::entries::{append, id, vote};
-use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
+use crate::entries::{append, id, indexes, large_entry, meta, vote};
+use openraft::{
+    RaftLogReader as _,
+    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
+};
 use raft_store::{
     audit::Auditor,
     codec,
     data_dir::{DataDir, DataDirError},
-    database::{Row, StateContent},
     rollback_guard::RollbackGuard,
-    types::{SnapshotMeta, StoredMembership},
 };
 
 /// The number of places in each file that are damaged, if not 3.
@@ -26,7 +27,7 @@ const PLACES: &str = "QUORATE_TEST_PLACES";
 const ENTRIES: u64 = 200;
 /// The last entry that the guard of the copy covers.
 const GUARDED: u64 = 150;
-/// The last entry that the state had applied.
+/// The last entry in the snapshot, if there is one.
 const APPLIED: u64 = 98;
 /// The last purged entry, if there is one.
 const PURGED: u64 = 40;
@@ -34,8 +35,6 @@ const PURGED: u64 = 40;
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Exact,
-    /// Vote and log are exact, and the state is rebuilt from them and the snapshot.
-    Replayed,
     /// All entries up to the guard or later are there, in order. The rest is gone.
     Cut(u64),
     Refused(String),
@@ -55,32 +54,20 @@ fn logs(dir: &Path) -> Vec<PathBuf> {
     files(&dir.join("db"), |name| name.ends_with(".log"))
 }
 
-fn rows(bytes: usize) -> Vec<Row> {
-    let value = |number: u8| codec::encode(&serde_bytes::ByteBuf::from(vec![number; bytes]));
-    (0..8)
-        .map(|number| (vec![number], value(number).unwrap()))
-        .collect()
-}
-
 /// Returns the data directory of a killed node with 200 synced entries and a vote. With `two_logs`
-/// it has enough rows that RocksDB starts a second write-ahead log half way. Otherwise the start of
+/// some are so large that RocksDB starts a second write-ahead log half way. Otherwise the start of
 /// the log is purged after a snapshot.
 async fn image(keep: &Path, two_logs: bool) -> PathBuf {
     let path = keep.join("node");
     DataDir::create(&path).unwrap();
     let dir = DataDir::open(&path, None).unwrap();
-    let (mut log, state) = dir.open_store(&Auditor::default()).unwrap();
+    let mut log = dir.open_store(&Auditor::default()).unwrap();
     log.save_vote(&vote(1, 1)).await.unwrap();
-    append(&mut log, 1, 0, APPLIED + 2).await;
-    log.save_committed(Some(id(1, APPLIED))).await.unwrap();
+    append(&mut log, 1, 0, APPLIED - 6).await;
     let size = if two_logs { 700 << 10 } else { 100 };
-    state
-        .write(StateContent {
-            rows: rows(size),
-            applied: Some(id(1, APPLIED)),
-            membership: None,
-        })
-        .unwrap();
+    let large = (APPLIED - 6..APPLIED + 2).map(|index| large_entry(1, index, size));
+    log.blocking_append(large).await.unwrap();
+    log.save_committed(Some(id(1, APPLIED))).await.unwrap();
     append(&mut log, 1, APPLIED + 2, GUARDED + 1).await;
     let synced = log.durable().written;
     append(&mut log, 1, GUARDED + 1, ENTRIES).await;
@@ -90,12 +77,8 @@ async fn image(keep: &Path, two_logs: bool) -> PathBuf {
         });
     }
     if !two_logs {
-        let last_membership = StoredMembership::default();
-        let meta = SnapshotMeta {
-            last_log_id: Some(id(1, APPLIED)),
-            last_membership,
-        };
-        state.publish_snapshot(&meta, b"the rows").unwrap();
+        log.publish_snapshot(&meta(1, APPLIED), b"the rows")
+            .unwrap();
         log.purge(id(1, PURGED)).await.unwrap();
     }
     log.save_vote(&vote(2, 3)).await.unwrap();
@@ -131,59 +114,32 @@ fn until(dir: &Path, mut done: impl FnMut() -> bool) {
 }
 
 /// Opens a data directory and compares its contents with what was acknowledged.
-async fn outcome(path: &Path, bytes: usize) -> Outcome {
+async fn outcome(path: &Path) -> Outcome {
     let opened =
         DataDir::open(path, None).and_then(|dir| Ok((dir.open_store(&Auditor::default())?, dir)));
-    let ((mut log, state), _folder) = match opened {
+    let (mut log, _folder) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             assert!(matches!(error.exit_code(), 65 | 66 | 74), "{error}");
             return Outcome::Refused(error.to_string());
         }
     };
-    let entries = log.try_get_log_entries(0..).await.unwrap();
-    let indexes: Vec<u64> = entries.iter().map(|entry| entry.log_id.index).collect();
-    let first = if state.snapshot().unwrap().is_some() {
+    let indexes = indexes(&mut log).await;
+    let first = if log.snapshot().unwrap().is_some() {
         PURGED + 1
     } else {
         0
     };
     let count = first + u64::try_from(indexes.len()).unwrap();
     assert_eq!(indexes, (first..count).collect::<Vec<_>>(), "a prefix");
-    for entry in &entries {
-        let expected = crate::entries::entry(
-            if entry.log_id.index < ENTRIES { 1 } else { 2 },
-            entry.log_id.index,
-        );
-        assert_eq!(entry.payload, expected.payload);
-        assert_eq!(entry.log_id, expected.log_id);
-    }
-    let loaded = state.load().unwrap();
-    let expected = rows(bytes);
-    let replayed = loaded.applied.is_none();
-    if replayed {
-        // A table of the state is gone. The log has every entry that made it, and the snapshot has
-        // the purged ones. openraft installs and applies them before it answers anything.
-        assert!(loaded.rows.is_empty(), "an incomplete state");
-    } else {
-        assert_eq!(
-            loaded.applied,
-            Some(id(1, APPLIED)),
-            "an old watermark was read as the current one"
-        );
-        assert!(
-            loaded.rows == expected,
-            "an old watermark was read as the current one"
-        );
+    for entry in log.try_get_log_entries(0..).await.unwrap() {
+        let term = if entry.log_id.index < ENTRIES { 1 } else { 2 };
+        assert_eq!(entry.log_id.leader_id.term, term);
     }
     let vote = log.read_vote().await.unwrap();
     if count == ENTRIES + 1 {
         assert_eq!(vote, Some(crate::entries::vote(2, 3)));
-        return if replayed {
-            Outcome::Replayed
-        } else {
-            Outcome::Exact
-        };
+        return Outcome::Exact;
     }
     assert!(
         count > GUARDED,
@@ -323,7 +279,7 @@ async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
         let dir = keep.path().join(format!("case {number}"));
         copy(&image, &dir);
         harm(&dir, log, what);
-        let outcome = outcome(&dir, 700 << 10).await;
+        let outcome = outcome(&dir).await;
         match (expect, &outcome) {
             (Expect::Exact, Outcome::Exact) | (Expect::Cut, Outcome::Cut(_)) => {}
             (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
@@ -340,7 +296,7 @@ async fn damage_gives_the_exact_state_or_a_refusal_r8() {
         let dir = keep.path().join(format!("case {number}"));
         copy(&image, &dir);
         harm(&dir, log, what);
-        let outcome = outcome(&dir, 700 << 10).await;
+        let outcome = outcome(&dir).await;
         println!("{log:?} {what:?}: {outcome:?}");
         match (expect, &outcome) {
             (Expect::Exact, Outcome::Exact) => {}
@@ -377,7 +333,7 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
             .iter()
             .any(|name| name.extension().is_some_and(|end| end == "sst"))
     );
-    let (mut cuts, mut exact, mut refused, mut replayed) = (0, 0, 0, 0);
+    let (mut cuts, mut exact, mut refused) = (0, 0, 0);
     let damaged = keep.path().join("damaged");
     let places = env::var(PLACES).map_or(3, |places| places.parse().unwrap());
     for name in relative {
@@ -391,15 +347,8 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
                 } else {
                     cut(&file, length - at)
                 }
-                match outcome(&damaged, 100).await {
+                match outcome(&damaged).await {
                     Outcome::Exact => exact += 1,
-                    Outcome::Replayed => {
-                        replayed += 1;
-                        println!(
-                            "{} at {at}, flipped {flipped}: to be replayed",
-                            name.display()
-                        );
-                    }
                     Outcome::Cut(count) => {
                         cuts += 1;
                         println!("{} at {at}: cut to {count} entries", name.display());
@@ -413,7 +362,7 @@ async fn damage_to_any_file_gives_the_state_or_a_refusal_r8() {
             }
         }
     }
-    println!("{exact} exact, {replayed} replayed, {refused} refused, {cuts} cut above the guard");
+    println!("{exact} exact, {refused} refused, {cuts} cut above the guard");
     assert!(exact > 0 && refused > 0);
 }
 

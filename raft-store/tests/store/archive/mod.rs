@@ -15,6 +15,6 @@ pub(crate) use releases::{releases, unpack};
 /// Opens a data directory like a node, and returns its state.
 pub(crate) fn state(data_dir: &Path) -> State {
     let opened = DataDir::open(data_dir, None).unwrap();
-    let (_log, rows) = opened.open_store(&Auditor::default()).unwrap();
-    StateMachine::open(rows).unwrap().reader().state().clone()
+    let log = opened.open_store(&Auditor::default()).unwrap();
+    StateMachine::open(log).unwrap().reader().state().clone()
 }

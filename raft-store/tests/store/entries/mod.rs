@@ -1,6 +1,7 @@
 //! Entries to write into a log, and functions that open and close a log as a process does.
 #![allow(dead_code, reason = "each test program uses its part of this")]
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use openraft::{
@@ -12,9 +13,10 @@ use openraft::{
 };
 use raft_store::{
     command::{Action, OperatorCommand, Proposal},
-    database::{Log, StateRows, StoreError},
+    database::{Log, StoreError},
+    member::Member,
     rocks,
-    types::{Entry, EntryPayload, LogId, Types, Vote},
+    types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, Types, Vote},
 };
 
 pub(crate) fn id(term: u64, index: u64) -> LogId {
@@ -40,6 +42,28 @@ pub(crate) fn entry(term: u64, index: u64) -> Entry {
     )
 }
 
+/// Returns an entry with more than this number of bytes. A few megabytes make RocksDB start a new
+/// write-ahead log.
+pub(crate) fn large_entry(term: u64, index: u64, bytes: usize) -> Entry {
+    let member = Member {
+        address: "x".repeat(bytes),
+        ..Member::default()
+    };
+    let membership = Membership::new(vec![[index].into()], BTreeMap::from([(index, member)]));
+    Entry::new(
+        id(term, index),
+        EntryPayload::Membership(membership.unwrap()),
+    )
+}
+
+/// Returns the description of a snapshot up to an entry.
+pub(crate) fn meta(term: u64, index: u64) -> SnapshotMeta {
+    SnapshotMeta {
+        last_log_id: Some(id(term, index)),
+        ..SnapshotMeta::default()
+    }
+}
+
 /// A temporary directory with an empty database.
 pub(crate) struct TestDir {
     _keep: tempfile::TempDir,
@@ -62,12 +86,12 @@ impl TestDir {
         self.root.join("snapshot")
     }
 
-    pub(crate) fn open(&self) -> Result<(Log, StateRows), StoreError> {
+    pub(crate) fn open(&self) -> Result<Log, StoreError> {
         open(&self.root)
     }
 }
 
-pub(crate) fn open(root: &Path) -> Result<(Log, StateRows), StoreError> {
+pub(crate) fn open(root: &Path) -> Result<Log, StoreError> {
     rocks::open(&root.join("db"), &root.join("snapshot"), None)
 }
 
@@ -82,8 +106,14 @@ pub(crate) async fn append(log: &mut Log, term: u64, from: u64, to: u64) {
 pub(crate) async fn indexes(log: &mut Log) -> Vec<u64> {
     let entries = log.try_get_log_entries(0..).await.unwrap();
     for found in &entries {
-        let term = found.log_id.leader_id.term;
-        assert_eq!(found.payload, entry(term, found.log_id.index).payload);
+        let (term, index) = (found.log_id.leader_id.term, found.log_id.index);
+        let written = match &found.payload {
+            EntryPayload::Membership(large) => {
+                large_entry(term, index, large.get_node(&index).unwrap().address.len())
+            }
+            EntryPayload::Blank | EntryPayload::Normal(_) => entry(term, index),
+        };
+        assert!(found.payload == written.payload, "entry {index}");
     }
     entries.iter().map(|entry| entry.log_id.index).collect()
 }
