@@ -34,5 +34,5 @@ pub mod reply;
 pub mod request;
 pub mod run;
 pub mod sign;
-pub mod telemetry;
+mod telemetry;
 pub mod witness;

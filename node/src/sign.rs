@@ -146,7 +146,8 @@ impl SignPath {
             };
             drop(ticket); // first, because the baker may send its next request immediately
             replied.send(reply.clone()).ok();
-            // After the reply, because it takes time.
+            // The line takes time, so the task of the connection first writes the reply.
+            tokio::task::yield_now().await;
             context.log(&reply, path.replica.node_id());
         });
         match timeout_at(deadline, reply).await {

@@ -2,17 +2,16 @@
 //!
 //! The log never blocks signing: lines that do not fit into the queue are dropped.
 
+mod queue;
+
 use tracing::{Level, Metadata};
-use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::{FilterExt as _, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
+use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt};
 
+use self::queue::Writer;
 use crate::config::{Log, LogFormat};
-
-/// The most lines in the queue: 2 MiB at about 250 bytes a line.
-const QUEUED_LINES_MAX: usize = 8192;
 
 /// Modules that log each message that fails and each connection that ends, at this level. That is many
 /// lines a second while a peer is off. `PeerTable` logs one when it goes and one when it returns.
@@ -48,14 +47,10 @@ fn with_quiet_openraft(level: Targets) -> Targets {
 /// Sets up logging for this process. Dropping the result writes the lines in the queue.
 ///
 /// # Errors
-/// Returns an error if this process already has a log.
-pub fn init(log: Log) -> Result<WorkerGuard, TryInitError> {
-    let (writer, guard) = NonBlockingBuilder::default()
-        .buffered_lines_limit(QUEUED_LINES_MAX)
-        .lossy(true)
-        .thread_name("log")
-        .finish(std::io::stderr());
-    let lines = fmt::layer().with_writer(writer).with_ansi(false);
+/// Returns an error if this process already has a log, or cannot start a thread.
+pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
+    let writer = Writer::start(std::io::stderr())?;
+    let lines = fmt::layer().with_writer(writer.queue()).with_ansi(false);
     let lines = match log.format {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().boxed(),
@@ -67,6 +62,7 @@ pub fn init(log: Log) -> Result<WorkerGuard, TryInitError> {
     let is_wanted = is_wanted.with_max_level_hint(LevelFilter::TRACE);
     tracing_subscriber::registry()
         .with(lines.with_filter(level.and(is_wanted)))
-        .try_init()?;
-    Ok(guard)
+        .try_init()
+        .map_err(std::io::Error::other)?;
+    Ok(writer)
 }
