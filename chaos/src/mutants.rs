@@ -18,7 +18,7 @@ use crate::sim::schedule::{Outcome, Schedule};
 /// Which mutants to search for, and how long.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The maximum number of seeds for each mutant. Up to 10, the search ends when it is caught.
+    /// The maximum number of seeds for each mutant. Up to 40, the search ends when it is caught.
     pub seeds: u64,
     /// Only mutants whose name contains this.
     pub only: Option<String>,
@@ -48,7 +48,7 @@ struct MutantSearchResult {
 }
 
 /// Up to this number of seeds, a search ends when the mutant is caught.
-const FEW: u64 = 10;
+const FEW: u64 = 40;
 /// How long faults occur.
 const SPAN: Duration = Duration::from_secs(10);
 
@@ -183,7 +183,7 @@ fn describe(outcome: &Outcome) -> (Vec<String>, String) {
     let broken = outcome.result.broken();
     let mut noticed_by: Vec<String> = broken.iter().map(|one| format!("{one:?}")).collect();
     if noticed_by.is_empty() {
-        noticed_by.push("a node that exited".to_owned());
+        noticed_by.push("the simulator".to_owned());
     }
     let violation = outcome.result.violations.first();
     let text = violation.map(|violation| violation.text.clone());
@@ -209,9 +209,10 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::TwoDigestsForOneLevelRound
         | Mutant::FollowerSigns
         | Mutant::OneStateDiffers => Theme::Mixed,
-        Mutant::WipedDiskAccepted | Mutant::OlderDiskAccepted | Mutant::CloneAccepted => {
-            Theme::Disks
-        }
+        Mutant::WipedDiskAccepted
+        | Mutant::OlderDiskAccepted
+        | Mutant::CloneAccepted
+        | Mutant::EndAssumed => Theme::Disks,
         Mutant::RecordSkipped | Mutant::SecondRecordWins => Theme::Signers,
         Mutant::PurgeBeforeSnapshotDurable | Mutant::SnapshotWithStaleWatermark => Theme::Snapshots,
         Mutant::FirstLevelIgnored

@@ -35,6 +35,7 @@ pub mod saved_seed;
 pub mod schedule;
 pub mod signer;
 pub mod transport;
+pub mod trust;
 pub mod world;
 
 pub use command::{Args, run};

@@ -26,7 +26,7 @@ pub struct Admission<K: Ord + Copy> {
 
 /// One request or connection in progress, until it is dropped.
 #[derive(Debug)]
-pub struct Ticket<K: Ord + Copy> {
+pub struct Admitted<K: Ord + Copy> {
     admission: Admission<K>,
     of: K,
 }
@@ -55,7 +55,7 @@ impl<K: Ord + Copy> Admission<K> {
     ///
     /// # Errors
     /// Returns an error if a limit is reached.
-    pub fn admit(&self, one: K) -> Result<Ticket<K>, AdmissionError> {
+    pub fn admit(&self, one: K) -> Result<Admitted<K>, AdmissionError> {
         let full = |limit, for_one| Err(AdmissionError { limit, for_one });
         let mut of_one = self.of_one.lock();
         if *self.in_progress.borrow() >= self.max {
@@ -68,7 +68,7 @@ impl<K: Ord + Copy> Admission<K> {
         of_one.insert(one, count.saturating_add(1));
         self.in_progress
             .send_modify(|all| *all = all.saturating_add(1));
-        Ok(Ticket {
+        Ok(Admitted {
             admission: self.clone(),
             of: one,
         })
@@ -80,7 +80,7 @@ impl<K: Ord + Copy> Admission<K> {
     }
 }
 
-impl<K: Ord + Copy> Drop for Ticket<K> {
+impl<K: Ord + Copy> Drop for Admitted<K> {
     fn drop(&mut self) {
         let mut of_one = self.admission.of_one.lock();
         if let Some(count) = of_one.get_mut(&self.of) {

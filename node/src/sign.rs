@@ -127,8 +127,8 @@ impl SignPath {
     ) -> Reply {
         let now = Instant::now();
         let deadline = now.checked_add(within).unwrap_or(now);
-        let ticket = match self.admission.admit(request.key()) {
-            Ok(ticket) => ticket,
+        let admitted = match self.admission.admit(request.key()) {
+            Ok(admitted) => admitted,
             Err(full) => {
                 let mut context = RequestContext::new(&request, sender, deadline);
                 let reply = self.finish(&mut context, Failed::Overloaded(full).into());
@@ -144,7 +144,7 @@ impl SignPath {
                 Sender::Client(_) => path.route(&mut context).await,
                 Sender::Node(_) => path.decide_and_finish(&mut context).await,
             };
-            drop(ticket); // first, because the baker may send its next request immediately
+            drop(admitted); // first, because the baker may send its next request immediately
             replied.send(reply.clone()).ok();
             // The line takes time, so the task of the connection first writes the reply.
             tokio::task::yield_now().await;

@@ -47,6 +47,8 @@ mutants! {
     OlderDiskAccepted = "older disk accepted",
     /// Let two processes use one data directory.
     CloneAccepted = "clone accepted",
+    /// Trust the next boot of a node while the one before it still runs.
+    EndAssumed = "end of a process assumed",
     /// Let a restarted leader resume its term without an election.
     LeaderRestoreLeftOn = "leader restore left on",
     /// Release a signature that must be recorded first.

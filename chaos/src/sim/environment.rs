@@ -13,6 +13,7 @@ use super::history::History;
 use super::mempool::SimMempool;
 use super::network::{Machine, Network};
 use super::plan::Plan;
+use super::trust::Boots;
 
 /// The environment of all machines of a run.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub struct Environment {
     pub network: Network,
     /// The preattestations that were released.
     pub mempool: SimMempool,
+    /// The processes of all machines.
+    pub boots: Boots,
     /// The node of each machine that has one.
     nodes: Mutex<BTreeMap<Machine, u64>>,
     signed: Mutex<BTreeMap<String, BTreeSet<String>>>,
@@ -46,6 +49,7 @@ impl Environment {
             coverage: Coverage::default(),
             network: Network::new(plan.seed, plan.conditions),
             mempool: SimMempool::default(),
+            boots: Boots::default(),
             nodes: Mutex::default(),
             signed: Mutex::default(),
             unexplained: Mutex::default(),

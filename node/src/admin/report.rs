@@ -225,10 +225,7 @@ fn is_connecting(admin: &Admin, view: &View) -> bool {
     let responding = view.responding(&own, &admin.times).len();
     let knows_all = view.leader.is_some() && responding == view.voters.len();
     let mut peers = view.peers.iter().filter(|(id, _)| view.voters.contains(id));
-    let is_trusted = peers.all(|(_, peer)| {
-        let reported = peer.reported.as_ref();
-        reported.is_some_and(|reported| reported.trust.reason().is_none())
-    });
+    let is_trusted = peers.all(|(id, _)| view.trusted_by(*id).len() == view.voters.len());
     view.cluster.is_some() && is_new && !(knows_all && is_trusted)
 }
 

@@ -1,6 +1,8 @@
-//! Sends hellos to all peers: twice a second, and more often to a peer that is not trusted yet.
-//! When the capabilities of this node change, it sends them immediately: a leader that can no
-//! longer sign needs to know who can. One exchange tells both nodes whether to trust each other.
+//! Sends hellos to all peers: twice a second, and more often until both nodes trust each other. One
+//! exchange tells both of them.
+//!
+//! When this node can do something else or trusts another boot, it sends them immediately: a leader needs to
+//! know who can take over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,15 +29,23 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
     // one does not overwrite what a new one found.
     let mut last = BTreeMap::<u64, (Instant, AbortHandle)>::new();
     let mut capabilities = inner.capabilities.subscribe();
+    let (mut peers, mut trusted) = (inner.peers.changes(), BTreeMap::new());
     loop {
         tokio::select! {
-            // The sender is part of `inner`, so it exists as long as this loop.
+            // The senders are parts of `inner`, so they exist as long as this loop.
             _ = capabilities.changed() => last.clear(),
+            _ = peers.changed() => {
+                let before = std::mem::replace(&mut trusted, inner.peers.trusted_boots());
+                if before == trusted {
+                    continue;
+                }
+                last.clear();
+            }
             _ = tick.tick() => {}
         }
         while exchanges.try_join_next().is_some() {}
         for (id, member) in raft_node.members() {
-            let interval = match inner.peers.is_trusted(id) {
+            let interval = match inner.peers.is_trusted(id) && inner.peers.trusts_this_node(id) {
                 true => inner.times.hello_interval,
                 false => inner.times.heartbeat,
             };
@@ -55,7 +65,6 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
 
 impl Inner {
     async fn exchange(&self, raft_node: &RaftNode, id: u64, member: &Member) {
-        let was_trusted = self.peers.is_trusted(id);
         let mut first_error = None;
         for address in self.peers.possible_addresses(id, member) {
             let started = Instant::now();
@@ -68,12 +77,14 @@ impl Inner {
                 Ok(trust) => {
                     self.handle_distrust(id, &trust);
                     let round_trip = started.elapsed();
-                    self.peers
-                        .record_exchange(id, member.address, trust, round_trip);
-                    if !was_trusted && self.peers.is_trusted(id) {
-                        // The peer is back, so replication need not wait for the end of its
-                        // back-off.
+                    if self
+                        .peers
+                        .record_exchange(id, member.address, trust, round_trip)
+                    {
+                        // The peer is back. It need not wait for the end of a back-off, or for the next
+                        // heartbeat, to learn who leads.
                         raft_node.raft.trigger().reset_backoff([id]).await.ok();
+                        raft_node.raft.trigger().heartbeat().await.ok();
                     }
                     return;
                 }

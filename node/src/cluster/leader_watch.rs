@@ -1,8 +1,4 @@
-//! Notices within milliseconds that the process of the leader has ended, and starts an election.
-//!
-//! Each follower keeps a request open at the leader, which never responds. When a process ends, for
-//! any reason, the kernel closes its connections and refuses new ones. A node that hangs or loses
-//! power does neither: then Raft's timeouts decide.
+//! Starts an election as soon as the process of the leader has ended.
 //!
 //! **Invariant:** this only starts an election earlier, with a pre-vote. So one node that is wrong
 //! about the leader deposes nobody.
@@ -16,67 +12,41 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::capabilities::rank;
 use super::member::RaftNode;
-use super::{Cluster, Inner, View, peer_timeout};
-use crate::peers::transport::RequestKind;
+use super::{Inner, View, peer_timeout};
 
-/// How long the request stays open before it is sent again.
-const OPEN_MAX: Duration = Duration::from_secs(60);
+/// How long the first candidate waits. The others grant no pre-vote until they have noticed the end too.
+const FIRST_WAIT: Duration = Duration::from_millis(2);
 
-/// How often the port of the leader is checked after that. The kernel may close it a moment after the
-/// connections.
-const PORT_CHECKS: usize = 10;
-const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// The shortest time that each candidate waits for the one before it, which may be unable to win.
+const TURN_MIN: Duration = Duration::from_millis(15);
 
 /// Runs until it is aborted.
-pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
-    let inner = &cluster.0;
-    let mut view = cluster.view();
+pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
+    let mut view = inner.view.subscribe();
+    let has_ended = |view: &View| {
+        let leader = view.leader.and_then(|leader| view.peers.get(&leader));
+        leader.is_some_and(|leader| leader.has_ended())
+    };
     loop {
-        let follows = |view: &View| view.leader.is_some() && !view.is_leader;
-        let following = view.wait_for(follows).await;
-        let Ok((Some(leader), term)) = following.map(|view| (view.leader, view.term)) else {
+        let ended = view.wait_for(has_ended).await;
+        let Ok((Some(leader), term)) = ended.map(|view| (view.leader, view.term)) else {
             return;
         };
-        let has_ended = tokio::select! {
-            has_ended = inner.has_ended(leader) => has_ended,
-            _ = view.wait_for(|view| view.leader != Some(leader)) => continue,
-        };
-        if has_ended {
-            inner.elect_next(&raft_node, leader).await;
-            // If that failed, Raft's timeouts decide.
-            let is_over = |view: &View| view.leader != Some(leader) || view.term != term;
-            drop(view.wait_for(is_over).await);
-        } else {
-            sleep(inner.times.heartbeat).await;
-        }
+        let is_over = |view: &View| view.leader != Some(leader) || view.term != term;
+        inner.elect_next(&raft_node, leader, is_over).await;
+        // If that failed, Raft's timeouts decide.
+        drop(view.wait_for(is_over).await);
     }
 }
 
 impl Inner {
-    /// Waits until the leader's process has ended. Returns false if that is not certain.
-    async fn has_ended(&self, leader: u64) -> bool {
-        let Some(member) = self.view.borrow().members.get(&leader).cloned() else {
-            return false;
-        };
-        let (clients, since) = (&self.clients, Instant::now());
-        let watched = clients
-            .call_trusted(leader, &member, RequestKind::Watch, Vec::new(), OPEN_MAX)
-            .await;
-        if watched.is_ok() || since.elapsed() >= OPEN_MAX {
-            return false;
-        }
-        for _ in 0..PORT_CHECKS {
-            let refused = clients.is_refused(leader, &member);
-            match timeout(self.times.rpc_timeout, refused).await {
-                Ok(false) => sleep(PORT_CHECK_INTERVAL).await,
-                refused => return refused.is_ok(),
-            }
-        }
-        false
-    }
-
-    /// Gives up the lease of a leader that has ended, and tries to replace it.
-    async fn elect_next(&self, raft_node: &RaftNode, leader: u64) {
+    /// Gives up the lease of a leader that has ended, and tries to replace it until the election is over.
+    async fn elect_next(
+        &self,
+        raft_node: &RaftNode,
+        leader: u64,
+        is_over: impl Fn(&View) -> bool + Copy,
+    ) {
         let raft = &raft_node.raft;
         let metrics = raft.metrics().borrow_watched().clone();
         if metrics.current_leader != Some(leader) {
@@ -94,21 +64,29 @@ impl Inner {
         let own = rank(raft_node.binding.me, &capabilities.criteria());
         let others = others.iter();
         let earlier = others.filter(|(id, other)| rank(**id, &other.criteria()) < own);
-        // The others may notice a moment later, and grant no pre-vote before that. Then one after the
-        // other, so that the votes are not split. A heartbeat is longer than two round trips and an
-        // fsync.
-        sleep(PORT_CHECK_INTERVAL).await;
-        let turn = self.times.heartbeat.mul_f32(0.5);
+        // One after the other, so that the votes are not split.
+        let turn = self.turn();
+        sleep(FIRST_WAIT).await;
         for _ in earlier {
             sleep(turn).await;
         }
         let started = Instant::now();
         let mut view = self.view.subscribe();
-        let is_over =
-            |view: &View| view.leader != Some(leader) || view.term != metrics.current_term;
         while started.elapsed() < self.times.election_max && !is_over(&view.borrow()) {
             raft.trigger().elect(true).await.ok();
-            drop(timeout(turn.mul_f32(1.5), view.wait_for(is_over)).await);
+            // Not at the end of a turn, when the next candidate starts.
+            drop(timeout(turn.mul_f32(0.7), view.wait_for(is_over)).await);
         }
+    }
+
+    /// Returns more than a candidate needs until the others have its vote request: on a slow network or
+    /// disk, a fixed time would interrupt each attempt.
+    fn turn(&self) -> Duration {
+        let view = self.view.borrow();
+        let peers = view.peers.values().filter(|peer| !peer.has_ended());
+        let round_trip = peers.filter_map(|peer| peer.round_trip).max();
+        let needed = round_trip.unwrap_or_default().saturating_mul(2);
+        let needed = needed.saturating_add(view.last_fsync);
+        needed.min(self.times.heartbeat).max(TURN_MIN)
     }
 }

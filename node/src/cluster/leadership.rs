@@ -14,8 +14,8 @@ use raft_store::types::Types;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::capabilities::{better_leader, transfer_target};
-use super::forward::after;
 use super::member::RaftNode;
+use super::requests::after;
 use super::{Cluster, Inner, StateCheck, View, peer_timeout};
 use crate::exit::{Exit, ExitError};
 
@@ -73,7 +73,11 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
         if can_wait && last.is_some_and(|last| last.started.elapsed() < interval) {
             continue;
         }
-        let followers = cluster.0.view.borrow().followers(&cluster.0.times);
+        let followers = cluster
+            .0
+            .view
+            .borrow()
+            .successors(&cluster.0.times, own.draining);
         let better = better_leader(&own, &followers);
         if let Some(to) = better.or_else(|| transfer_target(&followers).filter(|_| leaves)) {
             tracing::info!(to, "transferring leadership to a node that can do more");
@@ -187,10 +191,12 @@ impl Cluster {
             let Some(raft_node) = self.0.raft_node.get().filter(|_| now.is_leader) else {
                 return Err(TransferError::NotLeader);
             };
-            if let Some(to) = transfer_target(&now.followers(&self.0.times)) {
+            let is_stopping = self.0.capabilities.borrow().draining;
+            if let Some(to) = transfer_target(&now.successors(&self.0.times, is_stopping)) {
                 break (raft_node, to);
             }
-            // A new leader learns only with the first heartbeat which nodes follow it.
+            // A new leader learns only with the first heartbeat which nodes follow it, and a node that has just
+            // restarted is trusted within a second.
             let alive = now.alive(peer_timeout(&self.0.times));
             if transfer_target(&alive).is_none()
                 || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(())))

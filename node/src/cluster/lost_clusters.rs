@@ -24,8 +24,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use self::stopping::{Message, Signed};
 use super::Cluster;
-use super::forward::after;
 use super::member::RaftNode;
+use super::requests::after;
 use crate::peers::transport::CallError;
 use crate::reply::Reply;
 use crate::request::SignerRequest;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
+use raft_store::codec;
 use raft_store::command::FORMAT;
 use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::database::Log;
@@ -22,7 +23,7 @@ use tokio::time::Instant;
 use super::view::View;
 use super::{Inner, peer_timeout, state_check};
 use crate::exit::{Exit, ExitError};
-use crate::peers::peer_table::{Leadership, NumberedHello};
+use crate::peers::peer_table::{Leadership, NumberedHello, TRUSTED_TAG};
 use crate::peers::pins::Pins;
 use crate::peers::transport::Peer;
 use crate::peers::trust::PeerTrust;
@@ -113,6 +114,9 @@ impl Inner {
             let state = replica.state();
             (state.applied().map(|id| id.index), state.hash())
         };
+        let mut more = self.more.lock().clone();
+        let trusted = codec::encode(&self.peers.trusted_boots());
+        more.extend(trusted.map(|trusted| (TRUSTED_TAG, trusted)));
         let hello = Hello {
             cluster: raft_node.binding.cluster_id,
             fingerprint: self.data_dir.fingerprint(),
@@ -133,7 +137,7 @@ impl Inner {
             peer_addresses: self.peers.addresses(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock: (self.clock)(),
-            more: self.more.lock().clone(),
+            more,
         };
         NumberedHello {
             sequence: *sequence,

@@ -2,7 +2,6 @@
 
 pub mod bootstrap;
 pub mod capabilities;
-mod forward;
 mod hello_loop;
 mod join;
 mod leader_watch;
@@ -12,7 +11,9 @@ mod member;
 mod membership;
 mod outstanding;
 mod peer_server;
+mod peer_watch;
 mod raft_config;
+mod requests;
 mod start;
 mod state_check;
 pub mod view;
@@ -42,13 +43,13 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::bootstrap::{BootstrapError, MemberSpec};
 pub use self::capabilities::Capabilities;
-pub use self::forward::{Forwarded, KeyHolder};
-pub(crate) use self::forward::{KeyReceiver, after};
 use self::leadership::Transfer;
 pub use self::leadership::TransferError;
 pub use self::lost_clusters::OldNode;
 use self::member::RaftNode;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
+pub use self::requests::{Forwarded, KeyHolder};
+pub(crate) use self::requests::{KeyReceiver, after};
 pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
 pub use self::view::View;

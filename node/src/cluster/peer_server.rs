@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Inner;
-use super::forward::ForwardedRequest;
 use super::join;
 use super::member::RaftNode;
+use super::requests::ForwardedRequest;
 use crate::peers::link::split_snapshot;
 use crate::peers::peer_table::NumberedHello;
 use crate::peers::transport::{
@@ -138,6 +138,9 @@ impl Inner {
         let request: Request = codec::decode_form(body).map_err(not_handled)?;
         check_same_sender(peer, request.sender())?;
         if let Request::Vote(r) | Request::PreVote(r) = &request {
+            // A node that has just started must not wait for its next tick to vote.
+            let (others, own) = (raft_node.other_voters(), raft_node.log.durable().last);
+            self.candidate_filter.update(others, own);
             let checked = self.candidate_filter.check(r.last_log_id);
             checked.map_err(not_handled)?;
         }

@@ -18,7 +18,7 @@ use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
     BootstrapError, Capabilities, Cluster, Inner, Setup, View, hello_loop, join, leader_watch,
-    leadership, lost_clusters, membership, peer_timeout, raft_config,
+    leadership, lost_clusters, membership, peer_timeout, peer_watch, raft_config,
 };
 use crate::exit::{Exit, ExitError};
 use crate::http_client::describe;
@@ -193,7 +193,8 @@ impl Cluster {
         inner.spawn(leadership::watch(Arc::clone(inner), Arc::clone(&raft_node)));
         inner.spawn(hello_loop::run(Arc::clone(inner), Arc::clone(&raft_node)));
         inner.spawn(leadership::run(self.clone(), Arc::clone(&raft_node)));
-        inner.spawn(leader_watch::run(self.clone(), Arc::clone(&raft_node)));
+        inner.spawn(leader_watch::run(Arc::clone(inner), Arc::clone(&raft_node)));
+        inner.spawn(peer_watch::run(Arc::clone(inner)));
         inner.spawn(lost_clusters::run(self.clone(), Arc::clone(&raft_node)));
         inner.spawn(membership::run(self.clone(), raft_node));
         Ok(())

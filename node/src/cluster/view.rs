@@ -81,13 +81,18 @@ impl View {
         is_followed.then_some(leader)
     }
 
-    /// Returns how many voters may fail while the others keep signing: a majority must respond, and
-    /// one of them must have each key. `own` says which keys this node can sign with. Returns `None`
+    /// Returns how many voters may fail while the others keep signing: a majority must respond and trust each
+    /// other, and one of them must have each key. `own` says which keys this node can sign with. Returns `None`
     /// if this node reaches no majority.
     #[must_use]
     pub fn may_fail(&self, own: &CanSign, times: &Times) -> Option<usize> {
         let responding = self.responding(own, times);
-        let spare = responding.len().checked_sub(self.majority()?)?;
+        let majority = self.majority()?;
+        let spare = responding.len().checked_sub(majority)?;
+        let ids: BTreeSet<u64> = self.responding_voters(times).collect();
+        let trusting = |id: &u64| self.trusted_by(*id).intersection(&ids).count();
+        let fewest = ids.iter().map(trusting).min().unwrap_or_default();
+        let spare = spare.min(fewest.saturating_sub(majority));
         let signers = own.keys().map(|key| {
             let signers = responding
                 .iter()
@@ -99,14 +104,30 @@ impl View {
 
     /// Returns what each responding voter can sign with. `own` is that of this node.
     pub(crate) fn responding<'a>(&'a self, own: &'a CanSign, times: &Times) -> Vec<&'a CanSign> {
-        let responding = self.voters.iter().filter_map(|id| {
-            if self.me == Some(*id) {
-                return Some(own);
-            }
-            let peer = self.peers.get(id).filter(|peer| responds(peer, times))?;
-            Some(&peer.trusted_hello()?.can_sign)
-        });
-        responding.collect()
+        let can_sign = |id| match self.me == Some(id) {
+            true => Some(own),
+            false => Some(&self.peers.get(&id)?.trusted_hello()?.can_sign),
+        };
+        self.responding_voters(times).filter_map(can_sign).collect()
+    }
+
+    fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
+        let runs = |peer: &PeerState| responds(peer, times) && peer.running_boot().is_some();
+        let voters = self.voters.iter().copied();
+        voters.filter(move |id| self.me == Some(*id) || self.peers.get(id).is_some_and(runs))
+    }
+
+    /// Returns the voters that trust the present boot of a node and are trusted by it, with the node itself.
+    pub(crate) fn trusted_by(&self, node: u64) -> BTreeSet<u64> {
+        let boot = |id| self.peers.get(&id).and_then(PeerState::running_boot);
+        let trusts = |from: u64, to: u64| match self.peers.get(&from) {
+            None => boot(to).is_some(),
+            Some(peer) if self.me == Some(to) => peer.trusts_this_node(),
+            Some(peer) => boot(to).is_some_and(|boot| peer.trusts(to, boot)),
+        };
+        let voters = self.voters.iter().copied();
+        let voters = voters.filter(|id| *id == node || (trusts(*id, node) && trusts(node, *id)));
+        voters.collect()
     }
 
     fn majority(&self) -> Option<usize> {
@@ -128,6 +149,7 @@ impl View {
     /// Returns the capabilities of the other voters whose last hello is younger than `timeout`.
     pub(super) fn alive(&self, timeout: Duration) -> BTreeMap<u64, Capabilities> {
         let peers = self.peers.iter().filter(|(id, _)| self.voters.contains(id));
+        let peers = peers.filter(|(_, peer)| !peer.has_ended());
         let alive = peers.filter(|(_, peer)| peer.age().is_some_and(|age| age < timeout));
         let capabilities = alive.filter_map(|(id, peer)| {
             let mut capabilities = Capabilities::of(peer.hello.as_ref()?);
@@ -155,15 +177,24 @@ impl View {
         reached_by.collect()
     }
 
-    /// Returns the voters that follow this leader, so that they can take over. A hello does not
-    /// show that: the last one of the previous leader may be younger than this leadership.
-    pub(super) fn followers(&self, times: &Times) -> BTreeMap<u64, Capabilities> {
-        let mut followers = self.alive(peer_timeout(times));
-        followers.retain(|id, _| {
+    /// Returns the voters that can take over: they follow this leader, and a majority trusts them. A leader
+    /// that `is_stopping` does not count for that majority.
+    pub(super) fn successors(
+        &self,
+        times: &Times,
+        is_stopping: bool,
+    ) -> BTreeMap<u64, Capabilities> {
+        let stays = |id: &&u64| !is_stopping || self.me != Some(**id);
+        let staying = self.voters.iter().filter(stays).count();
+        let needed = self.majority().unwrap_or_default().min(staying);
+        let mut successors = self.alive(peer_timeout(times));
+        successors.retain(|id, _| {
+            // A hello is not enough: the last one of the previous leader may be younger than this leadership.
             let acked_at = self.acked_at.get(id);
-            acked_at.is_some_and(|at| at.elapsed() < times.election_max)
+            let follows = acked_at.is_some_and(|at| at.elapsed() < times.election_max);
+            follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
         });
-        followers
+        successors
     }
 }
 
@@ -178,12 +209,15 @@ pub(crate) fn responds(peer: &PeerState, times: &Times) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use raft_store::codec;
     use raft_store::data_dir::PeerRecords;
+    use raft_store::hello::Boot;
 
     use super::*;
     use crate::peers::candidate_filter::tests::{hello, id};
-    use crate::peers::peer_table::{NumberedHello, PeerTable};
+    use crate::peers::peer_table::{NumberedHello, PeerTable, TRUSTED_TAG};
     use crate::peers::transport::Peer;
+    use crate::peers::trust::PeerTrust;
 
     fn key() -> PublicKeyHash {
         PublicKeyHash::from_bytes(&[0; 21]).unwrap()
@@ -191,14 +225,45 @@ mod tests {
 
     /// Returns a peer that has just sent a hello, and can sign.
     fn peer(unreachable: &[u64]) -> PeerState {
+        peer_with(unreachable, BTreeMap::new())
+    }
+
+    fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
         let mut hello = hello(2, id(1, 1), id(1, 1));
+        hello.more = more;
         hello.unreachable = unreachable.iter().copied().collect();
         hello.can_sign = [(key(), true)].into();
         let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
         let key = hello.fingerprint;
         let numbered = NumberedHello { sequence: 1, hello };
         table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
+        table.record_exchange(2, String::new(), PeerTrust::Trusted, Duration::ZERO);
         table.all().remove(&2).unwrap()
+    }
+
+    #[test]
+    fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
+        let now = peer(&[]).running_boot().unwrap();
+        let before = Boot { counter: 0, ..now };
+        for (trusted, may_fail, after_stop) in [(before, 0, 0), (now, 1, 2)] {
+            let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
+            let third = peer_with(&[], [(TRUSTED_TAG, boots)].into());
+            let view = View {
+                me: Some(1),
+                voters: [1, 2, 3].into(),
+                peers: [(2, peer(&[])), (3, third)].into(),
+                acked_at: [(2, Instant::now()), (3, Instant::now())].into(),
+                ..View::default()
+            };
+            let times = Times {
+                hello_interval: Duration::from_secs(600),
+                election_max: Duration::from_secs(600),
+                ..Times::default()
+            };
+            assert_eq!(view.may_fail(&CanSign::new(), &times), Some(may_fail));
+            assert_eq!(view.successors(&times, true).len(), after_stop);
+            assert_eq!(view.successors(&times, false).len(), 2);
+        }
     }
 
     #[test]

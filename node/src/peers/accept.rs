@@ -25,7 +25,7 @@ use super::tls::{
     GUESTS, OwnKey, STRANGERS, guests_server_config, server_config, strangers_server_config,
 };
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
-use crate::admission::{Admission, Ticket};
+use crate::admission::{Admission, Admitted};
 use crate::http_client::describe;
 
 /// How long a TLS handshake may take.
@@ -192,7 +192,7 @@ impl Acceptor {
         &self,
         tcp: TcpStream,
         from: IpAddr,
-        handshake: Ticket<IpAddr>,
+        handshake: Admitted<IpAddr>,
     ) -> Result<(), BoxError> {
         set_options(&tcp)?;
         let accepted = timeout(HANDSHAKE_TIMEOUT, self.accept(tcp)).await;

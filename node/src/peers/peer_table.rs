@@ -24,8 +24,10 @@ use raft_store::member::Member;
 use raft_store::types::{LogId, Vote};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 pub use self::peer_state::PeerState;
+pub(crate) use self::peer_state::TRUSTED_TAG;
 use super::transport::Peer;
 use super::trust::{PeerTrust, ReportedTrust};
 
@@ -196,8 +198,29 @@ impl PeerTable {
     #[must_use]
     pub fn trusts_this_node(&self, peer: u64) -> bool {
         let peers = self.0.peers.lock();
-        let reported = peers.get(&peer).and_then(|state| state.reported.as_ref());
-        reported.is_some_and(|reported| reported.trust.reason().is_none())
+        peers.get(&peer).is_some_and(PeerState::trusts_this_node)
+    }
+
+    /// Returns the trusted boots whose processes may run, by node.
+    pub(crate) fn trusted_boots(&self) -> BTreeMap<u64, Boot> {
+        let peers = self.0.peers.lock();
+        let boots = peers
+            .iter()
+            .filter_map(|(id, state)| Some((*id, state.running_boot()?)));
+        boots.collect()
+    }
+
+    /// Records that the process of a boot has ended, so the next boot is no second process beside it.
+    pub(crate) fn record_end(&self, peer: u64, boot: Boot) {
+        let mut peers = self.0.peers.lock();
+        if let Some(state) = peers
+            .get_mut(&peer)
+            .filter(|state| state.trusted == Some(boot))
+        {
+            state.ended_at = Some(Instant::now());
+        }
+        drop(peers);
+        self.0.changes.send_replace(());
     }
 
     /// Returns whether some boot of the peer is trusted, so that it makes sense to call it.
@@ -243,14 +266,15 @@ impl PeerTable {
         possible
     }
 
-    /// Records that a peer answered a hello at `address`, and whether it trusts this node.
+    /// Records that a peer answered a hello at `address`, and whether it trusts this node. Returns whether
+    /// it is back: the two boots trust each other, and did not before.
     pub fn record_exchange(
         &self,
         peer: u64,
         address: String,
         trust: PeerTrust,
         round_trip: Duration,
-    ) {
+    ) -> bool {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
         state.round_trip = Some(round_trip);
@@ -260,8 +284,11 @@ impl PeerTable {
         state.reported = Some(ReportedTrust::now(trust, before, self.0.timeout));
         let boot = state.trusted.map(|boot| boot.counter);
         state.silence.record_answer(peer, boot);
+        let answered = state.trusted.filter(|_| state.trusts_this_node());
+        let before = std::mem::replace(&mut state.answered, answered);
         drop(peers);
         self.0.changes.send_replace(());
+        answered.is_some() && answered != before
     }
 
     /// Returns the peers that have not answered a hello for a while.
@@ -288,7 +315,7 @@ impl PeerTable {
         self.0.peers.lock().clone()
     }
 
-    /// Returns a receiver that changes after each hello.
+    /// Returns a receiver that changes after each hello, and when a process has ended.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.0.changes.subscribe()
     }

@@ -153,7 +153,10 @@ async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
 async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
     let disk = MemoryDisk::new();
     disk.set_image(host.disk.image());
-    sleep(dice.millis(0, 1_500)).await;
+    // Only its boot shows that a fresh copy is one.
+    if dice.chance(400) {
+        sleep(dice.millis(0, 1_500)).await;
+    }
     let copy = host.machine.copy();
     let address = dice.chance(700).then(|| host.address());
     let copy = Host::new(&world.environment, copy, address, host.key.clone(), disk);

@@ -59,7 +59,7 @@ pub fn slow_then_cut(world: &Arc<World>, machine: Machine, mut dice: Dice) {
 /// power.
 pub async fn restart_on_page_cache(world: &Arc<World>, mut dice: Dice) {
     let (quiet, before_kill) = (Duration::from_millis(400), dice.millis(1, 60));
-    // The other nodes reject a new process for a second after the last hello of the old one.
+    // A node that missed the end of the old process rejects the new one for a second.
     let (restart, downtime) = (dice.millis(1_050, 1_300), draw_downtime(&mut dice));
     let before_cut = restart.saturating_add(dice.millis(600, 1_000));
     let slow_us = dice.between(2_500_000, 3_000_000);

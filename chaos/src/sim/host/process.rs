@@ -23,6 +23,7 @@ use crate::sim::fault_point::ProcessRun;
 use crate::sim::mempool::{self, SimMempool};
 use crate::sim::recorder::HistoryRecorder;
 use crate::sim::transport::SimTransport;
+use crate::sim::trust;
 
 /// The minimum number of entries that openraft purges at a time. Small, so that purges happen.
 const PURGE_BATCH: u64 = 1;
@@ -41,6 +42,7 @@ impl Host {
             .disk
             .open_node(nonce)
             .map_err(|error| (error.exit_code(), error.to_string()))?;
+        environment.boots.add(data_dir.boot(), process);
         let transport = SimTransport {
             environment: Arc::downgrade(environment),
             machine: self.machine,
@@ -72,6 +74,7 @@ impl Host {
         let cluster = Cluster::start(setup)
             .await
             .map_err(|error| (error.exit.code(), error.what))?;
+        runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
         Ok(Running {
             process: Arc::clone(process),
             cluster,

@@ -216,7 +216,10 @@ async fn a_leader_that_loses_its_key_again_transfers_again() {
         world
             .sees(next, "that it leads", |view| view.is_leader)
             .await;
-        let follows = |view: &View| view.followers(&Times::default()).contains_key(&first);
+        let follows = |view: &View| {
+            view.successors(&Times::default(), false)
+                .contains_key(&first)
+        };
         world
             .sees(next, "the first leader following", follows)
             .await;

@@ -4,6 +4,7 @@ mod confirmed;
 mod copies;
 mod forms;
 mod leaders;
+mod restarts;
 mod simulated;
 pub(crate) mod simulation;
 mod strangers;

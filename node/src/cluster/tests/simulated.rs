@@ -69,7 +69,7 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
 }
 
 /// Bootstraps three nodes whose syncs take time.
-async fn formed(world: &Arc<World>) -> BTreeMap<u64, Node> {
+pub(super) async fn formed(world: &Arc<World>) -> BTreeMap<u64, Node> {
     let prepare = |node, disk: &MemoryDisk| {
         disk.set_driver(Arc::new(Spindle {
             node,

@@ -207,7 +207,8 @@ impl Transport for End {
 
     fn is_refused<'a>(&'a self, member: &'a Address) -> BoxFuture<'a, bool> {
         let is_known = lock(&self.world.ports).contains_key(&member.address);
-        Box::pin(async move { !is_known })
+        let is_cut = lock(&self.world.cut).contains(&self.node);
+        Box::pin(async move { !is_known && !is_cut })
     }
 }
 

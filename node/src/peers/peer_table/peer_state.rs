@@ -1,8 +1,10 @@
 //! What a node knows of one peer.
 
+use std::collections::BTreeMap;
 use std::mem::Discriminant;
 use std::time::Duration;
 
+use raft_store::codec;
 use raft_store::hello::{Boot, Hello};
 use raft_store::mutant::{self, Mutant};
 use raft_store::types::{LogId, Vote};
@@ -11,6 +13,12 @@ use tokio::time::Instant;
 use super::silence::Silence;
 use super::{Leadership, NumberedHello, end_of_log};
 use crate::peers::trust::{PeerTrust, ReportedTrust};
+
+/// The tag in a hello for the boots that its sender trusts, by node.
+pub(crate) const TRUSTED_TAG: u8 = 2;
+
+/// How long after the end of a process its last hello may still arrive.
+const LAST_HELLO: Duration = Duration::from_millis(100);
 
 /// What this node knows of one peer.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +39,11 @@ pub struct PeerState {
     pub call_error: Option<String>,
     /// The last entry that the peer acknowledged to this leader, and the leader's vote.
     pub(crate) acked: Option<(Vote, LogId)>,
+    /// The trusted boot, once it has answered that it trusts this node.
+    pub(crate) answered: Option<Boot>,
     pub(super) trusted: Option<Boot>,
+    /// When the process of the trusted boot was seen to end.
+    pub(super) ended_at: Option<Instant>,
     pub(super) sequence: u64,
     pub(super) untrusted: Option<Boot>,
     pub(super) logged: Option<(Boot, Discriminant<PeerTrust>)>,
@@ -55,13 +67,38 @@ impl PeerState {
         (self.trusted == Some(hello.boot)).then_some(hello)
     }
 
+    /// Returns whether the process of the trusted boot has certainly ended.
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.ended_at.is_some()
+    }
+
+    /// Returns the trusted boot, unless its process has ended.
+    pub(crate) fn running_boot(&self) -> Option<Boot> {
+        self.trusted.filter(|_| !self.has_ended())
+    }
+
+    /// Returns whether the peer has said that it trusts this node.
+    pub(crate) fn trusts_this_node(&self) -> bool {
+        self.reported.is_some() && self.distrusts_us_because().is_none()
+    }
+
+    /// Returns whether the peer trusts this boot of a third node. Versions up to 0.4.0 do not say that, and
+    /// count as if they did.
+    pub(crate) fn trusts(&self, node: u64, boot: Boot) -> bool {
+        self.trusted_hello().is_some_and(|hello| {
+            let said = hello.more.get(&TRUSTED_TAG);
+            let boots = said.and_then(|said| codec::decode::<BTreeMap<u64, Boot>>(said).ok());
+            boots.is_none_or(|boots| boots.get(&node) == Some(&boot))
+        })
+    }
+
     /// Returns why this boot may be a second process with a copy of the data directory. The first
-    /// one stays trusted while it sends hellos, unless it is draining.
+    /// one stays trusted while it sends hellos, unless it is draining or its process has ended.
     pub(super) fn duplicate(&self, boot: Boot, timeout: Duration) -> Option<String> {
-        let earlier = self.trusted.filter(|&earlier| earlier != boot)?;
+        let earlier = self.running_boot().filter(|&earlier| earlier != boot)?;
         let (hello, hello_at) = (self.hello.as_ref()?, self.hello_at?);
         let silent = hello_at.elapsed();
-        if mutant::active(Mutant::CloneAccepted) {
+        if mutant::active(Mutant::CloneAccepted) || mutant::active(Mutant::EndAssumed) {
             return None;
         }
         (silent < timeout && !hello.draining && boot.counter > earlier.counter).then(|| {
@@ -101,7 +138,11 @@ impl PeerState {
         if before != Some(&numbered.hello.address) {
             self.address = None; // it has moved
         }
-        self.trusted = Some(boot);
+        // If the same boot still sends hellos, a firewall made it look ended.
+        let is_same = self.trusted.replace(boot) == Some(boot);
+        self.ended_at = self
+            .ended_at
+            .filter(|at| is_same && at.elapsed() < LAST_HELLO);
         self.sequence = numbered.sequence;
         self.hello = Some(numbered.hello.clone());
         self.hello_at = Some(Instant::now());

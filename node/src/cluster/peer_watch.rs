@@ -1,0 +1,91 @@
+//! Notices within milliseconds that the process of a peer has ended.
+//!
+//! A node keeps a request open at each peer, which never responds. When a process ends, for any reason, the
+//! kernel closes its connections and refuses new ones. A node that hangs or loses power does neither: then
+//! timeouts decide.
+//!
+//! **Invariant:** a closed port alone proves nothing, because the address may now belong to a copy of the
+//! node. The connection to the trusted boot must have broken just before.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::hello::Boot;
+use raft_store::runtime::within;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Inner;
+use crate::peers::transport::{CallError, RequestKind};
+
+/// How long the request stays open before it is sent again.
+const OPEN_MAX: Duration = Duration::from_secs(60);
+
+/// How often the port is checked after the connection broke. The kernel may close it a moment later.
+const PORT_CHECKS: usize = 25;
+const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Watches the boot of each member that has answered a hello. Runs until it is aborted.
+pub(super) async fn run(inner: Arc<Inner>) {
+    let mut view = inner.view.subscribe();
+    let mut tasks = JoinSet::new();
+    let mut watched = BTreeMap::<u64, (Boot, AbortHandle)>::new();
+    loop {
+        let boots: BTreeMap<u64, Boot> = {
+            let view = view.borrow_and_update();
+            let peers = view.peers.iter();
+            let boots = peers.filter_map(|(id, peer)| Some((*id, peer.answered?)));
+            boots.collect()
+        };
+        let old = watched.extract_if(.., |id, (boot, _)| boots.get(id) != Some(boot));
+        old.for_each(|(_, (_, task))| task.abort());
+        while tasks.try_join_next().is_some() {}
+        for (id, boot) in boots {
+            let start = || {
+                (
+                    boot,
+                    tasks.spawn(within(watch(Arc::clone(&inner), id, boot))),
+                )
+            };
+            watched.entry(id).or_insert_with(start);
+        }
+        if view.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn watch(inner: Arc<Inner>, peer: u64, boot: Boot) {
+    loop {
+        let since = Instant::now();
+        if inner.has_ended(peer).await {
+            inner.peers.record_end(peer, boot);
+        }
+        sleep(inner.times.heartbeat.saturating_sub(since.elapsed())).await;
+    }
+}
+
+impl Inner {
+    /// Waits until the process of a peer has ended. Returns false if that is not certain.
+    async fn has_ended(&self, peer: u64) -> bool {
+        let Some(member) = self.view.borrow().members.get(&peer).cloned() else {
+            return false;
+        };
+        let (clients, since) = (&self.clients, Instant::now());
+        let watched = clients
+            .call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX)
+            .await;
+        if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
+            return false;
+        }
+        for _ in 0..PORT_CHECKS {
+            let refused = clients.is_refused(peer, &member);
+            match timeout(self.times.rpc_timeout, refused).await {
+                Ok(false) => sleep(PORT_CHECK_INTERVAL).await,
+                refused => return refused.is_ok(),
+            }
+        }
+        false
+    }
+}
