@@ -1,6 +1,7 @@
 //! The command `quorate-chaos bench`: measures how fast three real nodes sign, beside the limit of
 //! this machine.
 
+mod connection;
 mod failover;
 mod limit;
 mod load;
@@ -12,10 +13,12 @@ use std::{env, fs};
 
 use node::dev::cluster::Cluster;
 use node::dev::config::Plan;
+use tempfile::TempDir;
 use tezos::{Curve, SecretKey};
 
 use crate::results::results_dir;
 use crate::screen;
+pub use connection::Signer;
 use limit::Limit;
 use load::Load;
 
@@ -25,10 +28,22 @@ pub struct Args {
     /// The program to measure [default: `quorate` beside this program]
     #[arg(long, value_name = "FILE")]
     pub quorate: Option<PathBuf>,
-    /// Measure only tz1 keys in files, and no failover. To compare two builds, alternate between
-    /// them
+    /// Another build of Quorate, to measure in turns with it. Repeat it for more builds
+    #[arg(long, value_name = "FILE")]
+    pub compare: Vec<PathBuf>,
+    /// Another signer and a test key in it, as for octez: `http://HOST:PORT/tz1...`. It is measured in turns
+    /// with the same client, and must sign attestations for any chain
+    #[arg(long, value_name = "URL")]
+    pub against: Option<Signer>,
+    /// Measure only tz1 keys in files, and no failover
     #[arg(long)]
     pub quick: bool,
+    /// How often each figure is measured. Between two times, all others are measured
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    pub rounds: usize,
+    /// How often a node ends in each way [default: 20; 0 with --quick]
+    #[arg(long, value_name = "N")]
+    pub failovers: Option<usize>,
     /// Before that, enroll this number of other keys
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub keys: usize,
@@ -40,9 +55,6 @@ pub struct Args {
 /// Any error ends the benchmark.
 type Error = Box<dyn std::error::Error>;
 
-/// How often each figure is measured. Between two times, all others are measured.
-const ROUNDS: usize = 3;
-
 /// What is measured with one cluster: the name of its keystore, and its mode of signatures.
 const CLUSTERS: [(&str, &str); 3] = [
     ("file", "deterministic"),
@@ -50,8 +62,10 @@ const CLUSTERS: [(&str, &str); 3] = [
     ("SoftHSM", "recorded"),
 ];
 
-/// The figures of one key.
+/// The figures of one key in one signer.
 struct Row {
+    /// The other build or signer, if this is not the program to measure.
+    other: Option<String>,
     keystore: &'static str,
     signatures: &'static str,
     curve: Curve,
@@ -59,6 +73,14 @@ struct Row {
     /// One request after another to the leader and to a follower, then 16 and 64 connections to the
     /// leader.
     loads: [Load; 4],
+}
+
+/// Three running nodes of one build.
+struct Build {
+    /// Its path, if this is not the program to measure.
+    other: Option<String>,
+    cluster: Cluster,
+    dir: TempDir,
 }
 
 /// Runs the benchmark. Call it on the main thread: the kernel ends the nodes with the thread that
@@ -81,11 +103,7 @@ pub fn run(args: &Args) -> ExitCode {
 }
 
 async fn measure(args: &Args) -> Result<(), Error> {
-    let program = match &args.quorate {
-        Some(program) => program.canonicalize()?,
-        None => env::current_exe()?.with_file_name("quorate"),
-    };
-    let (mut rows, mut failovers) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
     for (keystore, signatures) in CLUSTERS {
         let is_hsm = keystore == "SoftHSM";
         if args.quick && is_hsm {
@@ -94,38 +112,71 @@ async fn measure(args: &Args) -> Result<(), Error> {
         screen::note(&format!(
             "measuring {signatures} signatures, keystore: {keystore}"
         ));
-        fs::create_dir_all(results_dir())?;
-        let dir = tempfile::Builder::new()
-            .prefix("bench-")
-            .tempdir_in(results_dir())?;
-        let plan = Plan {
-            dir: dir.path().canonicalize()?,
-            program: program.clone(),
-            signer_port: 0,
-            curves: match args.quick {
-                true => vec![Curve::Ed25519],
-                false => Curve::ALL.to_vec(),
-            },
-            signatures,
-            tokens: if is_hsm { vec![1, 2, 3] } else { Vec::new() },
-            settings: "times.drain_wait_ms = 1",
+        let curves = match args.quick {
+            true => &[Curve::Ed25519],
+            false => Curve::ALL,
         };
-        let mut cluster = match Cluster::create(&plan).await {
+        let builds = match start(args, curves, signatures, is_hsm).await {
             Err(error) if is_hsm => {
                 screen::note(&format!("skipped: {error}"));
                 continue;
             }
-            created => created?,
+            started => started?,
         };
-        cluster.start().await?;
-        prepare(&cluster, args).await?;
-        rows.extend(measure_keys(&cluster, dir.path(), keystore, signatures).await?);
-        if failovers.is_empty() && !args.quick {
-            failovers = failover::measure(&mut cluster, dir.path()).await?;
-        }
+        // Beside the first cluster only.
+        let against = args.against.as_ref().filter(|_| rows.is_empty());
+        rows.extend(measure_keys(args, &builds, against, (keystore, signatures)).await?);
+    }
+    let mut failovers = Vec::new();
+    let times = args.failovers.unwrap_or(if args.quick { 0 } else { 20 });
+    if times > 0 {
+        screen::note("measuring failovers");
+        let mut builds = start(args, &[Curve::Ed25519], "deterministic", false).await?;
+        failovers = failover::measure(&mut builds, times).await?;
     }
     table::print(&rows, &failovers);
     Ok(())
+}
+
+/// Starts a cluster of each build.
+async fn start(
+    args: &Args,
+    curves: &[Curve],
+    signatures: &'static str,
+    is_hsm: bool,
+) -> Result<Vec<Build>, Error> {
+    let own = match &args.quorate {
+        Some(program) => program.clone(),
+        None => env::current_exe()?.with_file_name("quorate"),
+    };
+    let others = args
+        .compare
+        .iter()
+        .map(|path| (path, Some(path.display().to_string())));
+    let mut builds = Vec::new();
+    for (program, other) in [(&own, None)].into_iter().chain(others) {
+        fs::create_dir_all(results_dir())?;
+        let dir = TempDir::with_prefix_in("bench-", results_dir())?;
+        let found = program.canonicalize();
+        let plan = Plan {
+            dir: dir.path().canonicalize()?,
+            program: found.map_err(|error| format!("{}: {error}", program.display()))?,
+            signer_port: 0,
+            curves: curves.to_vec(),
+            signatures,
+            tokens: if is_hsm { vec![1, 2, 3] } else { Vec::new() },
+            settings: "times.drain_wait_ms = 1",
+        };
+        let mut cluster = Cluster::create(&plan).await?;
+        cluster.start().await?;
+        prepare(&cluster, args).await?;
+        builds.push(Build {
+            other,
+            cluster,
+            dir,
+        });
+    }
+    Ok(builds)
 }
 
 /// Gives the cluster the keys and the history that the arguments ask for.
@@ -147,40 +198,73 @@ async fn prepare(cluster: &Cluster, args: &Args) -> Result<(), Error> {
         Ok::<_, Error>(own.and_then(|own| own.applied).unwrap_or_default())
     };
     while entries().await? < args.entries {
-        let mut load = Load::default();
-        load.measure(cluster, leader, leader, key, 64).await?;
+        let signer = Signer::of(cluster, leader, key.hash())?;
+        Load::default().measure(&signer, 64, &[]).await?;
     }
     Ok(())
 }
 
 async fn measure_keys(
-    cluster: &Cluster,
-    dir: &Path,
-    keystore: &'static str,
-    signatures: &'static str,
+    args: &Args,
+    builds: &[Build],
+    against: Option<&Signer>,
+    (keystore, signatures): (&'static str, &'static str),
 ) -> Result<Vec<Row>, Error> {
-    let mut rows = Vec::new();
-    for key in cluster.keys() {
-        rows.push(Row {
+    let dir: &Path = builds.first().ok_or("there is no build")?.dir.path();
+    let row = |other, (keystore, signatures), curve| {
+        Ok::<_, Error>(Row {
+            other,
             keystore,
             signatures,
-            curve: key.curve(),
-            limit: Limit::new(key.curve(), signatures == "recorded")?,
+            curve,
+            limit: Limit::new(curve, signatures == "recorded")?,
             loads: Default::default(),
-        });
-    }
-    for _ in 0..ROUNDS {
-        for (key, row) in cluster.keys().iter().zip(&mut rows) {
-            row.limit.measure(dir)?;
-            let leader = cluster.leader().await?;
-            let follower = if leader == 1 { 2 } else { 1 };
-            let ways = [(leader, 1), (follower, 1), (leader, 16), (leader, 64)];
-            for (load, (node, connections)) in row.loads.iter_mut().zip(ways) {
-                load.measure(cluster, leader, node, key, connections)
-                    .await?;
-            }
+        })
+    };
+    let mut rows = Vec::new();
+    for build in builds {
+        for key in build.cluster.keys() {
+            let row = row(build.other.clone(), (keystore, signatures), key.curve())?;
+            rows.push((row, key.hash(), Some(&build.cluster)));
         }
     }
+    if let Some(signer) = against {
+        let row = row(Some(signer.to_string()), ("", ""), signer.key.curve())?;
+        rows.push((row, signer.key, None));
+    }
+    for _ in 0..args.rounds {
+        for (row, key, cluster) in &mut rows {
+            row.limit.measure(dir)?;
+            let (to_leader, to_follower, processes) = match cluster {
+                Some(cluster) => {
+                    let leader = cluster.leader().await?;
+                    let follower = if leader == 1 { 2 } else { 1 };
+                    let mut nodes: Vec<_> = cluster.nodes().iter().collect();
+                    nodes.sort_by_key(|node| node.id() != leader);
+                    let processes = nodes.iter().filter_map(|node| node.pid()).collect();
+                    let [leader, follower] =
+                        [leader, follower].map(|id| Signer::of(cluster, id, *key));
+                    (Some(leader?), Some(follower?), processes)
+                }
+                None => (against.cloned(), None, Vec::new()),
+            };
+            let ways = [
+                (&to_leader, 1),
+                (&to_follower, 1),
+                (&to_leader, 16),
+                (&to_leader, 64),
+            ];
+            for (load, (signer, connections)) in row.loads.iter_mut().zip(ways) {
+                if let Some(signer) = signer {
+                    load.measure(signer, connections, &processes).await?;
+                }
+            }
+        }
+        // So that no signer is always measured after the same one.
+        rows.reverse();
+    }
+    let mut rows: Vec<Row> = rows.into_iter().map(|(row, ..)| row).collect();
+    rows.sort_by_key(|row| (row.curve, row.other.clone()));
     Ok(rows)
 }
 

@@ -1,29 +1,45 @@
-//! Measures how long no message is signed when the leader ends.
+//! Measures how long no message is signed when a node ends.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use node::dev::cluster::Cluster;
 use node::dev::deadline::wait_for;
 use node::dev::process::NodeProcess;
 use rustix::process::Signal;
-use tezos::PublicKey;
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
+use tezos::{Curve, PublicKeyHash};
+use tokio::time::sleep;
 
+use super::connection::{Connection, Signer};
 use super::limit::{Limit, milliseconds};
-use super::load::{read_signature, request};
-use super::{Error, percentile};
+use super::{Build, Error, percentile};
 
-/// How often the leader ends in each way.
-const TIMES: usize = 20;
+/// How a node ends.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Way {
+    /// The leader gets this signal. A follower is asked.
+    Signal(Signal),
+    /// A node is killed, and starts again after [`DOWNTIME`]. That node is asked.
+    Restart { is_leader: bool },
+}
+
+const WAYS: [(&str, Way); 4] = [
+    ("kill -9", Way::Signal(Signal::KILL)),
+    ("planned stop", Way::Signal(Signal::TERM)),
+    ("restart of the leader", Way::Restart { is_leader: true }),
+    ("restart of a follower", Way::Restart { is_leader: false }),
+];
+
+const DOWNTIME: Duration = Duration::from_millis(50);
 
 /// A longer failover is an error.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
 /// The times without a signature, in milliseconds.
 pub(super) struct Failover {
+    /// The other build, if this is not the program to measure.
+    pub(super) other: Option<String>,
     pub(super) name: &'static str,
+    way: Way,
     times: Vec<f64>,
     limit: Limit,
 }
@@ -35,66 +51,97 @@ impl Failover {
     }
 
     /// Returns the time that a failover takes at least: the next leader stores its vote and its first
-    /// entry, then it signs.
+    /// entry, then it signs. A node that restarts first counts its start.
     pub(super) fn limit(&self) -> f64 {
-        2.0 * self.limit.fdatasync() + self.limit.total()
+        let downtime = match self.way {
+            Way::Signal(_) => 0.0,
+            Way::Restart { .. } => DOWNTIME.as_secs_f64() * 1_000.0,
+        };
+        downtime + 2.0 * self.limit.fdatasync() + self.limit.total()
     }
 }
 
-/// Kills and stops the leader in turn.
-pub(super) async fn measure(cluster: &mut Cluster, dir: &Path) -> Result<Vec<Failover>, Error> {
-    let key = cluster.keys().first().ok_or("there is no key")?.clone();
+/// Ends a node of each build in each way, in turns.
+pub(super) async fn measure(builds: &mut [Build], times: usize) -> Result<Vec<Failover>, Error> {
     let mut found = Vec::new();
-    for (name, signal) in [("kill -9", Signal::KILL), ("planned stop", Signal::TERM)] {
-        let limit = Limit::new(key.curve(), false)?;
-        found.push((
-            signal,
-            Failover {
+    for (name, way) in WAYS {
+        for build in &*builds {
+            found.push(Failover {
+                other: build.other.clone(),
                 name,
+                way,
                 times: Vec::new(),
-                limit,
-            },
-        ));
-    }
-    for _ in 0..TIMES {
-        for (signal, failover) in &mut found {
-            failover.limit.measure(dir)?;
-            failover
-                .times
-                .push(end_leader(cluster, &key, *signal).await?);
+                limit: Limit::new(Curve::Ed25519, false)?,
+            });
         }
     }
-    Ok(found.into_iter().map(|(_, failover)| failover).collect())
+    for _ in 0..times {
+        for of_builds in found.chunks_mut(builds.len()) {
+            for (failover, Build { cluster, dir, .. }) in of_builds.iter_mut().zip(&mut *builds) {
+                failover.limit.measure(dir.path())?;
+                let key = cluster.keys().first().ok_or("there is no key")?.hash();
+                let leader = cluster.leader().await?;
+                let follower = if leader == 1 { 2 } else { 1 };
+                failover.times.push(match failover.way {
+                    Way::Signal(signal) => end(cluster, key, [leader, follower], signal).await?,
+                    Way::Restart { is_leader: true } => restart(cluster, key, leader).await?,
+                    Way::Restart { is_leader: false } => restart(cluster, key, follower).await?,
+                });
+                wait_until_whole(cluster).await?;
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Ends the leader and starts it again. Returns the longest time between two signatures.
-async fn end_leader(cluster: &mut Cluster, key: &PublicKey, signal: Signal) -> Result<f64, Error> {
-    let leader = cluster.leader().await?;
-    let other = cluster.nodes().iter().find(|node| node.id() != leader);
-    let port = other.ok_or("there is only one node")?.ports().signer;
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    cluster.node(leader)?.signal(signal)?;
+async fn end(
+    cluster: &mut Cluster,
+    key: PublicKeyHash,
+    [leader, follower]: [u64; 2],
+    signal: Signal,
+) -> Result<f64, Error> {
+    let signer = Signer::of(cluster, follower, key)?;
+    let mut connection = signer.connection(0);
+    sign(&mut connection).await?;
     let (mut last, mut longest) = (Instant::now(), 0.0_f64);
+    cluster.node(leader)?.signal(signal)?;
     loop {
         let has_ended = cluster.node(leader)?.ended()?.is_some();
-        let message = request(key, 0)?;
-        loop {
-            stream.write_all(message.as_bytes()).await?;
-            match read_signature(&mut stream).await {
-                Ok(()) => break,
-                // A baker sends it again too.
-                Err(_failed) if last.elapsed() < FAILOVER_MAX => {}
-                Err(error) => return Err(error),
-            }
-        }
+        sign(&mut connection).await?;
         longest = longest.max(milliseconds(last));
         last = Instant::now();
         if has_ended {
-            break;
+            cluster.node(leader)?.start()?;
+            return Ok(longest);
         }
     }
-    cluster.node(leader)?.start()?;
-    // The others trust a node again a second after its last hello. Before that, none of them may fail.
+}
+
+/// Kills a node and starts it again. Returns the time from the kill to its first signature.
+async fn restart(cluster: &mut Cluster, key: PublicKeyHash, id: u64) -> Result<f64, Error> {
+    let signer = Signer::of(cluster, id, key)?;
+    let killed = Instant::now();
+    cluster.node(id)?.kill()?;
+    sleep(DOWNTIME.saturating_sub(killed.elapsed())).await;
+    cluster.node(id)?.start()?;
+    sign(&mut signer.connection(0)).await?;
+    Ok(milliseconds(killed))
+}
+
+/// Sends one message until it is signed, as a baker does.
+async fn sign(connection: &mut Connection<'_>) -> Result<(), Error> {
+    let (request, since) = (connection.request()?, Instant::now());
+    loop {
+        match connection.sign(&request).await {
+            Err(_failed) if since.elapsed() < FAILOVER_MAX => sleep(Duration::from_millis(1)).await,
+            signed => return signed,
+        }
+    }
+}
+
+/// Waits until every node says that one may fail, as an operator does.
+async fn wait_until_whole(cluster: &Cluster) -> Result<(), Error> {
     let nodes = cluster.nodes().iter().map(NodeProcess::id);
     for id in nodes.collect::<Vec<_>>() {
         let is_whole = || async {
@@ -106,5 +153,5 @@ async fn end_leader(cluster: &mut Cluster, key: &PublicKey, signal: Signal) -> R
         };
         wait_for("one node may fail", FAILOVER_MAX, is_whole).await?;
     }
-    Ok(longest)
+    Ok(())
 }

@@ -1,17 +1,11 @@
-//! Sends requests and measures the replies. It uses little processor time itself, because the nodes
-//! run on the same machine.
+//! Sends requests and measures the replies.
 
 use std::fs;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
-use node::dev::cluster::Cluster;
-use node::dev::message::consensus;
-use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, Round};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
+use super::connection::{Connection, Signer};
 use super::limit::milliseconds;
 use super::{Error, percentile};
 
@@ -20,9 +14,6 @@ const TIME: Duration = Duration::from_millis(250);
 
 /// Linux counts the processor time of a process in hundredths of a second.
 const TICK_MS: f64 = 10.0;
-
-/// Every request is for a new round.
-static ROUND: AtomicU32 = AtomicU32::new(0);
 
 /// What the measurements of one kind have found.
 #[derive(Default)]
@@ -36,23 +27,20 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Sends requests to `node` through this number of connections at the same time.
+    /// Sends requests through this number of connections at the same time. `processes` are the leader and
+    /// its followers, if they are known.
     pub(super) async fn measure(
         &mut self,
-        cluster: &Cluster,
-        leader: u64,
-        node: u64,
-        key: &PublicKey,
-        connections: u32,
+        signer: &Signer,
+        connections: u8,
+        processes: &[u32],
     ) -> Result<(), Error> {
-        let port = cluster.nodes().iter().find(|other| other.id() == node);
-        let port = port.ok_or("no such node")?.ports().signer;
-        let before = processor_times(cluster, leader)?;
+        let before = processor_times(processes)?;
         let start = Instant::now();
-        let replies = (0..connections).map(|chain| connection(port, key, chain, start));
+        let replies = (0..connections).map(|number| send(signer.connection(number), start));
         self.replies.extend(try_join_all(replies).await?.concat());
         self.time += milliseconds(start);
-        let after = processor_times(cluster, leader)?;
+        let after = processor_times(processes)?;
         for (sum, (before, after)) in self
             .processor_times
             .iter_mut()
@@ -76,7 +64,14 @@ impl Load {
     /// Returns the processor time for one signature in milliseconds, of the leader and of one follower.
     pub(super) fn processor_times(&self) -> [f64; 2] {
         let [leader, followers] = self.processor_times;
-        [leader, followers / 2.0].map(|time| time / self.count())
+        let each = |time: f64| {
+            if time > 0.0 {
+                time / self.count()
+            } else {
+                f64::NAN
+            }
+        };
+        [leader, followers / 2.0].map(each)
     }
 
     fn count(&self) -> f64 {
@@ -84,78 +79,29 @@ impl Load {
     }
 }
 
-/// Sends one request after another. Each connection has its own chain, so that the high watermark of
-/// one does not refuse the messages of another.
-async fn connection(
-    port: u16,
-    key: &PublicKey,
-    chain: u32,
-    start: Instant,
-) -> Result<Vec<f64>, Error> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    stream.set_nodelay(true)?;
+/// Sends one request after another.
+async fn send(mut connection: Connection<'_>, start: Instant) -> Result<Vec<f64>, Error> {
     let mut times = Vec::new();
     while start.elapsed() < TIME {
-        let request = request(key, chain)?;
+        let request = connection.request()?;
         let sent = Instant::now();
-        stream.write_all(request.as_bytes()).await?;
-        read_signature(&mut stream).await?;
+        connection.sign(&request).await?;
         times.push(milliseconds(sent));
     }
     Ok(times)
 }
 
-/// Returns an HTTP request for a signature that nobody has asked for yet.
-pub(super) fn request(key: &PublicKey, chain: u32) -> Result<String, Error> {
-    let round = Round::new(ROUND.fetch_add(1, Ordering::Relaxed)).ok_or("no round is left")?;
-    let level_round = LevelRound::new(Level::ZERO.next().unwrap_or_default(), round);
-    let chain = ChainId(chain.to_be_bytes());
-    let message = hex::encode(consensus(
-        key.curve(),
-        Kind::Attestation,
-        chain,
-        level_round,
-        0,
-    ));
-    Ok(format!(
-        "POST /keys/{} HTTP/1.1\r\nhost: node\r\ncontent-type: application/json\r\n\
-         content-length: {}\r\n\r\n\"{message}\"",
-        key.hash(),
-        message.len().saturating_add(2)
-    ))
-}
-
-/// Reads a response, which must have a signature.
-pub(super) async fn read_signature(stream: &mut TcpStream) -> Result<(), Error> {
-    let (mut response, mut piece) = (Vec::new(), [0; 1024]);
-    // Both a signature and an error are one line of JSON.
-    while !response.ends_with(b"}\n") && !response.ends_with(b"]\n") {
-        let length = stream.read(&mut piece).await?;
-        let read = piece.get(..length).filter(|read| !read.is_empty());
-        response.extend_from_slice(read.ok_or("the node closed the connection")?);
-    }
-    match response.starts_with(b"HTTP/1.1 200 ") {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&response).into()),
-    }
-}
-
 /// Returns the processor time that the leader and the followers have used, in milliseconds.
-fn processor_times(cluster: &Cluster, leader: u64) -> Result<[f64; 2], Error> {
+fn processor_times(processes: &[u32]) -> Result<[f64; 2], Error> {
     let mut times = [0.0; 2];
-    for node in cluster.nodes() {
-        let pid = node.pid().ok_or("a node has ended")?;
+    for (place, pid) in processes.iter().enumerate() {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // The name of the program, in parentheses, may contain spaces.
         let (_, fields) = stat.rsplit_once(')').ok_or("no process name")?;
         let ticks = fields.split_whitespace().skip(11).take(2);
         let ticks: u32 = ticks.map(str::parse::<u32>).sum::<Result<_, _>>()?;
         let [of_leader, of_followers] = &mut times;
-        let sum = if node.id() == leader {
-            of_leader
-        } else {
-            of_followers
-        };
+        let sum = if place == 0 { of_leader } else { of_followers };
         *sum += f64::from(ticks) * TICK_MS;
     }
     Ok(times)

@@ -7,14 +7,11 @@ use super::failover::Failover;
 use crate::screen;
 
 const HEAD: &str = "\
-Times in milliseconds. The aim for one request after another is 2 times the limit.
+Times in milliseconds.
 
                             |       | one request after another     |                               | processor time
                             |       | to the leader | to a follower | 16 connections 64 connections | per signature
 keystore signatures    key  | limit |   p50     p99 |   p50     p99 |   per s    p50   per s    p50 | leader follower";
-
-const AIMS: &str = "\
-aim                         |       | 2.0 x         |               |                  8000         |   0.50";
 
 /// Prints everything to standard output.
 pub(super) fn print(rows: &[Row], failovers: &[Failover]) {
@@ -31,24 +28,52 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover]) {
             [few, many].map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.reply(50)));
         let [of_leader, of_follower] = leader.processor_times();
         screen::line(&format!(
-            "{:8} {:13} {name:4} | {limit:5.2} | {} | {} | {of_leader:6.2} {of_follower:8.2}",
+            "{:8} {:13} {name:4} | {limit:5.2} | {} | {} | {of_leader:6.2} {of_follower:8.2} {}",
             row.keystore,
             row.signatures,
             sequential.join(" | "),
             parallel.join(" "),
-        ));
+            row.other.as_deref().unwrap_or_default(),
+        ).replace("NaN", "  -"));
     }
-    screen::line(AIMS);
+    rows.iter()
+        .flat_map(|row| ratios(row, rows))
+        .for_each(|line| screen::line(&line));
     for failover in failovers {
         screen::line(&format!(
-            "no signature after {}: p50 {:.0} ms, p99 {:.0} ms; limit {:.1} ms",
+            "no signature after {}: p50 {:.0} ms, longest {:.0} ms; limit {:.1} ms {}",
             failover.name,
             failover.time(50),
-            failover.time(99),
-            failover.limit()
+            failover.time(100),
+            failover.limit(),
+            failover.other.as_deref().unwrap_or_default()
         ));
     }
     screen::line(&json(rows, failovers).to_string());
+}
+
+/// Compares a row of the program to measure with those of others for the same kind of key.
+fn ratios<'a>(own: &'a Row, rows: &'a [Row]) -> impl Iterator<Item = String> + 'a {
+    let figures = |row: &Row| {
+        let [one, _, _, many] = &row.loads;
+        let [processor, _] = one.processor_times();
+        [one.reply(50), many.per_second(), processor]
+    };
+    rows.iter().filter_map(move |row| {
+        let other = row.other.as_ref().filter(|_| own.other.is_none() && row.curve == own.curve)?;
+        let is_alike = (row.keystore, row.signatures) == (own.keystore, own.signatures);
+        let ([p50, per_second, processor], [its_p50, its_per_second, its_processor]) = (figures(own), figures(row));
+        let line = format!(
+            "{} {} {}, divided by {other}: p50 {:.2}, per s with 64 connections {:.2}, processor time of the leader {:.2}",
+            own.keystore,
+            own.signatures,
+            own.curve,
+            p50 / its_p50,
+            per_second / its_per_second,
+            processor / its_processor
+        );
+        (is_alike || row.keystore.is_empty()).then(|| line.replace("NaN", "-"))
+    })
 }
 
 fn json(rows: &[Row], failovers: &[Failover]) -> serde_json::Value {
@@ -67,6 +92,7 @@ fn json(rows: &[Row], failovers: &[Failover]) -> serde_json::Value {
             (name.to_owned(), figures)
         });
         json!({
+            "other": row.other,
             "keystore": row.keystore,
             "signatures": row.signatures,
             "curve": row.curve.to_string(),
@@ -76,9 +102,11 @@ fn json(rows: &[Row], failovers: &[Failover]) -> serde_json::Value {
     });
     let failovers = failovers.iter().map(|failover| {
         json!({
+            "other": failover.other,
             "leader_ended_by": failover.name,
             "p50_ms": failover.time(50),
             "p99_ms": failover.time(99),
+            "longest_ms": failover.time(100),
             "limit_ms": failover.limit(),
         })
     });
