@@ -36,7 +36,7 @@ enum Command {
     Sim(crate::sim::Args),
     /// Check the history of a run
     Check(check::Args),
-    /// Create an HTML page from results files
+    /// Write the report in Markdown, from results files
     Report(report::Args),
 }
 

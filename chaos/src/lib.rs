@@ -1,4 +1,4 @@
-//! Fault tests for Quorate: a simulator, real nodes under load, and the page of results. Also a
+//! Fault tests for Quorate: a simulator, real nodes under load, and the report of results. Also a
 //! benchmark.
 
 pub mod bench;
@@ -8,8 +8,8 @@ pub mod convert;
 mod documents;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-pub mod page;
 pub mod real;
+pub mod report;
 pub mod results;
 pub mod screen;
 pub mod sim;

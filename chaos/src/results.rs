@@ -1,6 +1,6 @@
-//! The results of the fault tests, as JSON files and for the page.
+//! The results of the fault tests, as JSON files and for the report.
 //!
-//! All numbers are integers, so that the page shows exactly what is in the file. Each part of the
+//! All numbers are integers, so that the report shows exactly what is in the file. Each part of the
 //! suite writes its own file; [`Results::absorb`] combines them.
 
 mod dir;
@@ -165,34 +165,6 @@ pub struct FaultBand {
     pub to_ms: u64,
     /// The proof that it had an effect.
     pub proof: String,
-}
-
-/// A leader on the time axis.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct LeaderBand {
-    /// The node.
-    pub node: u64,
-    /// The term.
-    pub term: u64,
-    /// Its start, in milliseconds since the start of the history.
-    pub from_ms: u64,
-    /// Its end: another node became the leader, or the process ended.
-    pub to_ms: u64,
-}
-
-/// The answers in one interval.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct Bin {
-    /// The start of the interval, in milliseconds since the start of the history.
-    pub from_ms: u64,
-    /// Signed requests.
-    pub signed: u64,
-    /// Refused requests.
-    pub refused: u64,
-    /// Failed requests.
-    pub failed: u64,
 }
 
 /// A time without a signature while a baker was waiting.

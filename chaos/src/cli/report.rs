@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use raft_store::disk;
 
-use crate::page;
+use crate::report;
 use crate::results::{Grade, Results, ResultsError, Summary, results_dir};
 use crate::screen;
 
@@ -14,7 +14,7 @@ pub(super) struct Args {
     /// Results files of `sim`, `mutants`, `run` and `long`
     #[arg(required = true)]
     results: Vec<PathBuf>,
-    /// Where to write the page [default: `index.html` in the results directory]
+    /// Where to write the report [default: `reliability.md` in the results directory]
     #[arg(long)]
     out: Option<PathBuf>,
     /// Write all results to this file too
@@ -25,7 +25,7 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> ExitCode {
     match write(args) {
         Ok((page, grade)) => {
-            screen::line(&format!("page: {}", page.display()));
+            screen::line(&format!("report: {}", page.display()));
             match grade {
                 Grade::Held | Grade::Partly => ExitCode::SUCCESS,
                 Grade::NotShown | Grade::Broken => ExitCode::FAILURE,
@@ -46,8 +46,8 @@ fn write(args: &Args) -> Result<(PathBuf, Grade), ResultsError> {
     let out = args
         .out
         .clone()
-        .unwrap_or_else(|| results_dir().join("index.html"));
-    replace(&out, &page::of(&results))?;
+        .unwrap_or_else(|| results_dir().join("reliability.md"));
+    replace(&out, &report::of(&results))?;
     let summary = Summary::of(&results);
     screen::line(&summary.headline);
     for sentence in &summary.sentences {

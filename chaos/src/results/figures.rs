@@ -1,4 +1,4 @@
-//! Computes the figures of a history: requests, gaps, leaders and faults.
+//! Computes the figures of a history: requests, gaps and faults.
 
 mod bands;
 mod gaps;
@@ -7,13 +7,13 @@ mod requests;
 use checker::history::Line;
 use serde::{Deserialize, Serialize};
 
-use super::{Bin, FaultBand, Gap, GapAfter, LeaderBand};
+use super::{FaultBand, Gap, GapAfter};
 use requests::Requests;
 
-/// The fault "the leader was killed". The page plots the gaps after it.
+/// The fault "the leader was killed". The report lists the gaps after it.
 pub const KILL_LEADER: &str = "leader killed (SIGKILL)";
 
-/// The fault "the leader was shut down". The page plots the gaps after it.
+/// The fault "the leader was shut down". The report lists the gaps after it.
 pub const TRANSFER: &str = "planned transfer (SIGTERM)";
 
 /// The figures of a history. Times are milliseconds since its start.
@@ -38,12 +38,6 @@ pub struct Figures {
     pub recovery_ms: Option<u64>,
     /// The gaps after each killed leader and each planned transfer.
     pub gaps: Vec<GapAfter>,
-    /// The length of an interval of the timeline.
-    pub bin_ms: u64,
-    /// The answers in each interval.
-    pub timeline: Vec<Bin>,
-    /// The leaders.
-    pub leaders: Vec<LeaderBand>,
     /// The faults.
     pub faults: Vec<FaultBand>,
 }
@@ -55,7 +49,6 @@ impl Figures {
         let requests = Requests::of(lines);
         let faults = bands::faults(lines, clock);
         let gaps = gaps::all(lines, clock);
-        let bin_ms = clock.bin_ms();
         Self {
             duration_ms: clock.duration_ms,
             requests: requests.sent(),
@@ -66,9 +59,6 @@ impl Figures {
             worst_gap: gaps.iter().max_by_key(|gap| gap.ms()).cloned(),
             recovery_ms: gaps::recovery(lines, clock),
             gaps: gaps::after(&faults, &gaps),
-            bin_ms,
-            timeline: requests.timeline(clock, bin_ms),
-            leaders: bands::leaders(lines, clock),
             faults,
         }
     }
@@ -99,25 +89,6 @@ impl Clock {
     const fn ms(self, at_us: u64) -> u64 {
         at_us.saturating_sub(self.first_us) / 1_000
     }
-
-    /// Returns a round interval, so that there are at most 200 of them.
-    const fn bin_ms(self) -> u64 {
-        let mut bin: u64 = 50;
-        while bin.saturating_mul(200) <= self.duration_ms {
-            bin = bin_after(bin);
-        }
-        bin
-    }
-}
-
-/// Returns the next of 50, 100, 200, 500, 1000 and so on.
-const fn bin_after(bin: u64) -> u64 {
-    let mut unit: u64 = bin;
-    while unit >= 10 {
-        unit /= 10;
-    }
-    let factor = if unit == 2 { 5 } else { 4 };
-    bin.saturating_mul(factor) / 2
 }
 
 #[cfg(test)]

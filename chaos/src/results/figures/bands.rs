@@ -1,39 +1,10 @@
-//! Finds out when each node was the leader, and when each fault occurred.
+//! Finds out when each fault occurred.
 
 use std::collections::BTreeMap;
 
 use checker::history::{Event, Line};
 
-use super::{Clock, FaultBand, LeaderBand};
-
-/// Returns the leaders. A leader ends with the next leader or with its process.
-///
-/// **Invariant:** these are the reports of the nodes, which may be wrong. No check depends on them.
-pub(super) fn leaders(lines: &[Line], clock: Clock) -> Vec<LeaderBand> {
-    let mut bands: Vec<LeaderBand> = Vec::new();
-    let mut open = false;
-    for line in lines {
-        let at = clock.ms(line.at_us);
-        if let Event::BecameLeader { node, term } = line.event {
-            if let Some(last) = bands.last_mut().filter(|_| open) {
-                last.to_ms = at;
-            }
-            bands.push(LeaderBand {
-                node,
-                term,
-                from_ms: at,
-                to_ms: clock.duration_ms,
-            });
-            open = true;
-        } else if let Event::Ended { node, .. } = line.event
-            && let Some(last) = bands.last_mut().filter(|last| open && last.node == node)
-        {
-            last.to_ms = at;
-            open = false;
-        }
-    }
-    bands
-}
+use super::{Clock, FaultBand};
 
 /// Returns the faults. A fault without an end lasts until the end of the history.
 pub(super) fn faults(lines: &[Line], clock: Clock) -> Vec<FaultBand> {

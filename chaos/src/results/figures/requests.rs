@@ -2,8 +2,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::history::{Event, Line};
 
-use super::{Bin, Clock};
-
 /// The result of a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Outcome {
@@ -27,7 +25,6 @@ impl Outcome {
 #[derive(Debug)]
 struct Request<'a> {
     message: (u64, &'a str, &'a str),
-    ended_us: u64,
     outcome: Outcome,
 }
 
@@ -49,7 +46,6 @@ impl<'a> Requests<'a> {
             {
                 let asked = Request {
                     message: (*client, key.as_str(), bytes.as_str()),
-                    ended_us: line.at_us,
                     outcome: Outcome::Failed,
                 };
                 requests.insert(*request, asked);
@@ -61,7 +57,6 @@ impl<'a> Requests<'a> {
             } = &line.event
                 && let Some(asked) = requests.get_mut(request)
             {
-                asked.ended_us = line.at_us;
                 asked.outcome = Outcome::of(*status, signature.as_ref());
             }
         }
@@ -99,37 +94,6 @@ impl<'a> Requests<'a> {
             .map(|request| request.message)
             .collect();
         count(asked.difference(&decided).count())
-    }
-
-    /// Returns the answers in each interval.
-    pub(super) fn timeline(&self, clock: Clock, bin_ms: u64) -> Vec<Bin> {
-        let slice = |ms: u64| ms.checked_div(bin_ms).unwrap_or(0);
-        let last = slice(clock.duration_ms);
-        let mut bins: BTreeMap<u64, Bin> = (0..=last)
-            .map(|number| {
-                let from_ms = number.saturating_mul(bin_ms);
-                (
-                    number,
-                    Bin {
-                        from_ms,
-                        ..Bin::default()
-                    },
-                )
-            })
-            .collect();
-        for request in self.0.values() {
-            let number = slice(clock.ms(request.ended_us));
-            let Some(bin) = bins.get_mut(&number) else {
-                continue;
-            };
-            let counter = match request.outcome {
-                Outcome::Signed => &mut bin.signed,
-                Outcome::Refused => &mut bin.refused,
-                Outcome::Failed => &mut bin.failed,
-            };
-            *counter = counter.saturating_add(1);
-        }
-        bins.into_values().collect()
     }
 }
 

@@ -98,10 +98,6 @@ fn each_request_is_counted_once() {
     assert_eq!(figures.refused, 1);
     assert_eq!(figures.failed, 3);
     assert_eq!(figures.duration_ms, 2_140);
-    let sum = |pick: fn(&Bin) -> u64| figures.timeline.iter().map(pick).sum::<u64>();
-    assert_eq!(sum(|bin| bin.signed), figures.signed);
-    assert_eq!(sum(|bin| bin.refused), figures.refused);
-    assert_eq!(sum(|bin| bin.failed), figures.failed);
 }
 
 #[test]
@@ -169,17 +165,6 @@ fn recovery_ends_with_the_first_new_signature() {
 }
 
 #[test]
-fn a_leader_ends_with_the_next_one_or_its_process() {
-    let figures = Figures::of(&history());
-    let bands: Vec<_> = figures
-        .leaders
-        .iter()
-        .map(|band| (band.node, band.from_ms, band.to_ms))
-        .collect();
-    assert_eq!(bands, [(1, 0, 100), (2, 700, 2_140)]);
-}
-
-#[test]
 fn a_fault_lasts_until_its_end() {
     let figures = Figures::of(&history());
     assert_eq!(
@@ -188,19 +173,6 @@ fn a_fault_lasts_until_its_end() {
     );
     let open = Figures::of(&[fault(0, 1, "x"), healed(50)]);
     assert_eq!((open.faults[0].from_ms, open.faults[0].to_ms), (0, 50));
-}
-
-#[test]
-fn there_are_at_most_200_round_intervals() {
-    let mut bin = 50;
-    for next in [100, 200, 500, 1_000, 2_000, 5_000, 10_000] {
-        bin = bin_after(bin);
-        assert_eq!(bin, next);
-    }
-    for ms in [0, 9_999, 10_000, 90_000, 86_400_000] {
-        let lines = [healed(0), healed(ms)];
-        assert!(Figures::of(&lines).timeline.len() <= 200, "{ms}");
-    }
 }
 
 #[test]

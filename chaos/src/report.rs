@@ -1,0 +1,295 @@
+//! Writes the results as Markdown. `make chaos` copies that to `docs/reliability.md`.
+
+use std::collections::BTreeMap;
+
+use crate::results::{Broken, Results, ScenarioOutcome, ScenarioResult, Summary};
+
+const INTRODUCTION: &str = "\
+`make chaos` writes this page. [How the fault tests work, and what they cannot show](dev/chaos.md). They run a debug build beside other work, so
+their times are longer than [those of the package](performance.md).";
+
+const SCENARIOS: &str = "\
+Three processes run on disks that lose what was not fsynced, while two bakers send contradicting requests.
+
+- **Refused:** nearly always the message of the second baker for the same level and round.
+- **Failed:** there was no decision, so the baker tried again.
+- **Lost:** the message was neither signed nor refused, although the baker kept trying.
+- **Longest gap:** the longest time without a signature while a baker was waiting.
+- **Recovery:** from the end of all faults to the first signature of a new message.";
+
+/// How many violations of one run are listed. `quorate-chaos check` lists all.
+const VIOLATIONS_MAX: usize = 5;
+
+/// Returns the report.
+pub fn of(results: &Results) -> String {
+    let summary = Summary::of(results);
+    let sentences = summary.sentences.iter().map(|text| format!("- {text}"));
+    let sections = [
+        ("Failures", failures(results)),
+        ("Real nodes", scenarios(&results.scenarios)),
+        ("Changes of the leader", gaps(&results.scenarios)),
+        ("Simulation", simulations(results)),
+        ("Mutants", mutants(results)),
+        ("The machine", machine(results)),
+    ];
+    let sections = sections
+        .into_iter()
+        .filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
+    format!(
+        "# Reliability: the last run of the fault tests\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
+        summary.headline,
+        sentences.collect::<Vec<_>>().join("\n"),
+        sections.collect::<String>()
+    )
+}
+
+fn failures(results: &Results) -> Option<String> {
+    let violations = |all: &[Broken]| {
+        let first = all.iter().take(VIOLATIONS_MAX);
+        let texts = first.map(|it| format!("{} at {} ms: {}", it.invariant, it.at_ms, it.text));
+        texts.collect::<Vec<_>>().join("; ")
+    };
+    let real = results.scenarios.iter().filter_map(|scenario| {
+        let what = match &scenario.outcome {
+            ScenarioOutcome::Held | ScenarioOutcome::FoundAsExpected(_) => return None,
+            ScenarioOutcome::Broken => violations(&scenario.violations),
+            ScenarioOutcome::Failed(why) | ScenarioOutcome::Skipped(why) => why.clone(),
+        };
+        Some([scenario.name.clone(), what, code(&scenario.reproduce)])
+    });
+    let seeds = results.simulations.iter().flat_map(|range| &range.failing);
+    let simulated = seeds.map(|it| {
+        [
+            format!("seed {}", it.seed),
+            violations(&it.violations),
+            code(&it.reproduce),
+        ]
+    });
+    let missed = results.mutants.iter().filter(|mutant| mutant.caught == 0);
+    let missed = missed.map(|it| {
+        [
+            it.name.clone(),
+            "the mutant was not caught".to_owned(),
+            code(&it.reproduce),
+        ]
+    });
+    table(
+        ["test", "what happened", "to run it again"],
+        real.chain(simulated).chain(missed),
+    )
+}
+
+fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
+    let rows = scenarios.iter().map(|scenario| {
+        let figures = &scenario.figures;
+        let outcome = match &scenario.outcome {
+            ScenarioOutcome::Held => "held",
+            ScenarioOutcome::FoundAsExpected(_) => "broken, as expected",
+            ScenarioOutcome::Broken => "**broken**",
+            ScenarioOutcome::Failed(_) => "**failed to run**",
+            ScenarioOutcome::Skipped(_) => "skipped",
+        };
+        [
+            scenario.name.clone(),
+            figures.faults.len().to_string(),
+            outcome.to_owned(),
+            figures.signed.to_string(),
+            figures.refused.to_string(),
+            figures.failed.to_string(),
+            figures.lost.to_string(),
+            ms(Some(figures.worst_gap_ms())),
+            ms(figures.recovery_ms),
+        ]
+    });
+    let heads = [
+        "scenario",
+        "faults",
+        "result",
+        "signed",
+        "refused",
+        "failed",
+        "lost",
+        "longest gap",
+        "recovery",
+    ];
+    Some(format!("{SCENARIOS}\n\n{}", table(heads, rows)?))
+}
+
+fn gaps(scenarios: &[ScenarioResult]) -> Option<String> {
+    let mut by_fault = BTreeMap::<&str, Vec<u64>>::new();
+    for gap in scenarios.iter().flat_map(|scenario| &scenario.figures.gaps) {
+        by_fault.entry(&gap.fault).or_default().push(gap.ms);
+    }
+    let rows = by_fault.into_iter().map(|(fault, mut times)| {
+        times.sort_unstable();
+        let (median, longest) = (times.get(times.len() / 2), times.last());
+        [
+            fault.to_owned(),
+            times.len().to_string(),
+            ms(median.copied()),
+            ms(longest.copied()),
+        ]
+    });
+    table(
+        ["nothing is signed after", "times", "median", "longest"],
+        rows,
+    )
+}
+
+fn simulations(results: &Results) -> Option<String> {
+    let ranges = results.simulations.iter().map(|range| {
+        [
+            code(&range.reproduce),
+            range.seeds.to_string(),
+            range.failing.len().to_string(),
+            code(&range.trace_hash),
+        ]
+    });
+    let ranges = table(
+        ["command", "schedules", "failed", "hash of the histories"],
+        ranges,
+    )?;
+    let mut counts = BTreeMap::<&str, BTreeMap<&str, u64>>::new();
+    for (what, times) in results.simulations.iter().flat_map(|range| &range.coverage) {
+        let (group, name) = what.split_once(": ").unwrap_or(("other", what));
+        let count = counts.entry(group).or_default().entry(name).or_default();
+        *count = count.saturating_add(*times);
+    }
+    let counts = counts.into_iter().map(|(group, counts)| {
+        let counts = counts
+            .iter()
+            .map(|(name, times)| format!("{name} ({times})"));
+        [group.to_owned(), counts.collect::<Vec<_>>().join(", ")]
+    });
+    let counts = table(["kind", "how often each situation occurred"], counts);
+    Some(format!("{ranges}\n\n{}", counts.unwrap_or_default()))
+}
+
+fn mutants(results: &Results) -> Option<String> {
+    let rows = results.mutants.iter().map(|mutant| {
+        let seed = mutant.needed.map(|seed| seed.to_string());
+        [
+            mutant.name.clone(),
+            seed.unwrap_or_else(|| "**none**".to_owned()),
+            mutant.invariants.join(", "),
+        ]
+    });
+    table(["mutant", "first seed that caught it", "noticed by"], rows)
+}
+
+fn machine(results: &Results) -> Option<String> {
+    let origin = results.origins.last()?;
+    let (versions, machine) = (&origin.versions, &origin.machine);
+    let rows = results.measured.iter().map(|it| {
+        [
+            it.what.clone(),
+            format!("{} us", it.p50_us),
+            format!("{} us", it.p99_us),
+        ]
+    });
+    let text = format!(
+        "{}, Quorate {} at commit {}, openraft {}, rocksdb {}. {} on {}, {} cores.\n\n{}",
+        origin.date(),
+        versions.quorate,
+        origin.commit.as_deref().unwrap_or("unknown"),
+        versions.openraft,
+        versions.rocksdb,
+        machine.kernel,
+        machine.architecture,
+        machine.cores,
+        table(["during these runs", "median", "99 % within"], rows).unwrap_or_default()
+    );
+    Some(text.trim_end().to_owned())
+}
+
+/// Returns a table, unless it has no rows.
+fn table<const N: usize>(
+    heads: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> Option<String> {
+    let cell = |text: String| text.replace('|', "\\|").replace('\n', " ");
+    let rows: String = rows
+        .map(|row| format!("\n| {} |", row.map(cell).join(" | ")))
+        .collect();
+    (!rows.is_empty()).then(|| format!("| {} |\n{}|{rows}", heads.join(" | "), "|---".repeat(N)))
+}
+
+fn code(text: &str) -> String {
+    format!("`{text}`")
+}
+
+fn ms(time: Option<u64>) -> String {
+    time.map_or_else(String::new, |time| format!("{time} ms"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::{Figures, GapAfter, KILL_LEADER};
+
+    fn report(outcome: ScenarioOutcome, invariant: &str) -> String {
+        let gap = |ms| GapAfter {
+            fault: KILL_LEADER.to_owned(),
+            ms,
+        };
+        let scenario = ScenarioResult {
+            name: "power cut".to_owned(),
+            text: String::new(),
+            seed: 1,
+            outcome,
+            violations: vec![Broken {
+                invariant: invariant.to_owned(),
+                at_ms: 7,
+                text: "a | b\nc".to_owned(),
+            }],
+            figures: Figures {
+                signed: 11,
+                refused: 12,
+                failed: 13,
+                lost: 14,
+                gaps: vec![gap(90), gap(10), gap(20)],
+                ..Figures::default()
+            },
+            wall_ms: 0,
+            reproduce: "again".to_owned(),
+            history: None,
+        };
+        of(&Results {
+            scenarios: vec![scenario],
+            ..Results::default()
+        })
+    }
+
+    #[test]
+    fn the_first_line_says_what_was_shown() {
+        let (why, both) = (String::new, "Nothing was signed twice, but another");
+        for (outcome, invariant, headline) in [
+            (ScenarioOutcome::Broken, "I1", "Quorate signed twice."),
+            (ScenarioOutcome::Broken, "I7", "Quorate signed twice."),
+            (ScenarioOutcome::Broken, "I5", both),
+            (
+                ScenarioOutcome::Held,
+                "",
+                "All promises held, but not all tests ran.",
+            ),
+            (ScenarioOutcome::Failed(why()), "", "Nothing was tested"),
+            (ScenarioOutcome::Skipped(why()), "", "Nothing was tested"),
+        ] {
+            let report = report(outcome, invariant);
+            assert!(report.contains(&format!("\n**{headline}")), "{report}");
+        }
+    }
+
+    #[test]
+    fn a_failure_has_its_reason_its_figures_and_its_command() {
+        let report = report(ScenarioOutcome::Broken, "I1");
+        for row in [
+            "| power cut | I1 at 7 ms: a \\| b c | `again` |",
+            "| power cut | 0 | **broken** | 11 | 12 | 13 | 14 | 0 ms |  |",
+            "| 3 | 20 ms | 90 ms |",
+        ] {
+            assert!(report.contains(row), "{row} is not in {report}");
+        }
+        assert!(!report.contains("## Mutants"), "{report}");
+    }
+}
