@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use node::dev::deadline::wait_for;
-use node::dev::ports::Ports;
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
 use node::http_client;
 use serde_json::{Value, json};
 use tempfile::TempDir;

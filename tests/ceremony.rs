@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use node::dev::deadline::Deadline;
+use cli::dev::deadline::Deadline;
 use tezos::{Curve, SecretKey};
 use tokio::process::{Child, Command};
 

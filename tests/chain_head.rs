@@ -1,6 +1,6 @@
 //! A node that knows an octez-node refuses levels that the chain has not reached.
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use tezos::Curve;
 
 use crate::migrate::{header, octez_node, redirect};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
 use tezos::Curve;
 

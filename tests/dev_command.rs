@@ -6,8 +6,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
-use node::dev::deadline::wait_for;
-use node::dev::ports::Ports;
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::stopped_node::softhsm;

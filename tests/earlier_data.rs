@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
 use node::admin::WatermarkReport;
 use node::config::Config;
-use node::dev::deadline::wait_for;
-use node::dev::ports::Ports;
 use serde_json::Value;
 use tezos::{Kind, Level, LevelRound, Round};
 

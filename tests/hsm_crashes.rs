@@ -2,7 +2,7 @@
 //! request, and the baker repeats it. Then the baker gets a signature, and only one signature of
 //! the message is released.
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
 use shim_faults::{FaultAction, FaultRule};
 use tezos::{Kind, LevelRound, PublicKey};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use shim_faults::{FaultAction, FaultRule};
 use tezos::{Curve, PublicKey};
 use tokio::task::JoinSet;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use shim_faults::{FaultAction, FaultRule};
 use tezos::Curve;
 

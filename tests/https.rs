@@ -5,9 +5,9 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
 use client::{Client, Options};
-use node::dev::deadline::wait_for;
-use node::dev::process::NodeProcess;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 use rustix::process::Signal;
 

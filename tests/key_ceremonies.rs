@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use node::dev::deadline::wait_for;
-use node::dev::message::consensus;
-use node::dev::process::NodeProcess;
+use cli::dev::deadline::wait_for;
+use cli::dev::message::consensus;
+use cli::dev::process::NodeProcess;
 use tezos::{Curve, Kind, PublicKey};
 use tokio::process::Command;
 

@@ -1,6 +1,6 @@
 //! Nodes that start before everything that they need is there, on a machine with systemd.
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::ports::Ports;
 use client::{Client, Options};
-use node::dev::deadline::{Deadline, wait_for};
-use node::dev::ports::Ports;
 use reqwest::StatusCode;
 use rustix::process::Signal;
 use tezos::Curve;

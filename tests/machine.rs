@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use shim_faults::skip;
 use tempfile::TempDir;
 

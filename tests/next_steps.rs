@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use cli::dev::deadline::wait_for;
 use node::admin::Status;
-use node::dev::deadline::wait_for;
 use tezos::{Curve, PublicKey};
 
 use crate::new_node::NewNode;

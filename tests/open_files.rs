@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tezos::{Curve, PublicKey};
 use tokio::net::{TcpSocket, TcpStream};

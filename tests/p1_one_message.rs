@@ -190,7 +190,7 @@ async fn rivals(
     level_round: LevelRound,
 ) {
     let messages = [0, 1].map(|flavour| {
-        node::dev::message::consensus(
+        cli::dev::message::consensus(
             key.curve(),
             Kind::Block,
             crate::world::CHAIN,

@@ -16,7 +16,7 @@ async fn thirty_simultaneous_requests_get_one_signature() {
         let key = world.key(curve);
         for kind in [Kind::Block, Kind::Preattestation, Kind::Attestation] {
             let level_round = world.next_level_round();
-            let message = node::dev::message::consensus(curve, kind, CHAIN, level_round, 0);
+            let message = cli::dev::message::consensus(curve, kind, CHAIN, level_round, 0);
             let mut tasks = JoinSet::new();
             for task in 0..30_u64 {
                 let client = world.client(&[task % 3 + 1]);

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
 use node::admin::NodeReport;
-use node::dev::deadline::wait_for;
-use node::dev::ports::Ports;
 use tezos::{Curve, Kind, LevelRound, PublicKey};
 
 use crate::world::{Outcome, PATIENCE, World, attestation};

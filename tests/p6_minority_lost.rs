@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
 use tezos::Curve;
 use tokio::time::Instant;

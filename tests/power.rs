@@ -8,9 +8,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use node::dev::deadline::wait_for;
-use node::dev::ports::Ports;
-use node::dev::process::NodeProcess;
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
+use cli::dev::process::NodeProcess;
 use tezos::Curve;
 
 use crate::raw;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use tezos::Curve;
 
 use crate::new_node::NewNode;

@@ -4,11 +4,11 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
 use client::{Client, Options};
 use node::admin::{AdminClient, NodeReport, Status};
 use node::cluster::MemberSpec;
-use node::dev::deadline::wait_for;
-use node::dev::process::NodeProcess;
 use node::exit::ExitError;
 use raft_store::command::OperatorCommand;
 use raft_store::replica::Committed;

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
 use node::admin::Status;
-use node::dev::config::Plan;
-use node::dev::deadline::wait_for;
-use node::dev::ports::Ports;
 use tezos::Curve;
 
 use crate::new_node::{NewNode, configure};

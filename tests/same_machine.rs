@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use node::dev::process::NodeProcess;
+use cli::dev::process::NodeProcess;
 use tempfile::TempDir;
 
 use crate::new_node::{NewNode, configure};

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use node::dev::config::Plan;
-use node::dev::deadline::wait_for;
-use node::dev::process::NodeProcess;
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
 use shim_faults::{FAULTS, FaultRule, FaultRules, MODULE, shim, softhsm};
 use tempfile::TempDir;
 use tezos::{Curve, PublicKey};

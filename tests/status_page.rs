@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use node::dev::config::Plan;
-use node::dev::deadline::wait_for;
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
 use tezos::Curve;
 use tokio::process::Command;
 

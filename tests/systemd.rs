@@ -7,8 +7,8 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
 
-use node::dev::deadline::wait_for;
-use node::dev::process::NodeProcess;
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
 use rustix::process::Signal;
 use tempfile::TempDir;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{env, fs};
 
-use node::dev::config::Plan;
-use node::dev::process::NodeProcess;
+use cli::dev::config::Plan;
+use cli::dev::process::NodeProcess;
 use rustix::process::Signal;
 use tezos::Curve;
 

@@ -8,10 +8,10 @@ mod today;
 use std::fs;
 use std::path::Path;
 
+use cli::dev::deadline::wait_for;
+use cli::dev::message::consensus;
+use cli::dev::process::NodeProcess;
 use node::admin::Status;
-use node::dev::deadline::wait_for;
-use node::dev::message::consensus;
-use node::dev::process::NodeProcess;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use self::bakery::{Bakery, LOOK, preattestation, watching};

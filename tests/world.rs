@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::message::consensus;
+use cli::dev::process::NodeProcess;
+use cli::dev::{cluster::Cluster, config::Plan};
 use client::{Client, ClientError};
-use node::dev::deadline::{Deadline, wait_for};
-use node::dev::message::consensus;
-use node::dev::process::NodeProcess;
-use node::dev::{cluster::Cluster, config::Plan};
 use tempfile::TempDir;
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKey, Round, Signature};
 use tokio::sync::{Mutex, MutexGuard};

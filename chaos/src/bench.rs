@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs};
 
-use node::dev::cluster::Cluster;
-use node::dev::config::Plan;
+use cli::dev::cluster::Cluster;
+use cli::dev::config::Plan;
 use tempfile::TempDir;
 use tezos::{Curve, SecretKey};
 

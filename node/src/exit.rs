@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use hsm::{HsmError, HsmErrorKind};
 use raft_store::data_dir::DataDirError;
 
 /// An exit code, after `sysexits.h`. The systemd unit does not restart on 64, 65, 66 and 77,
@@ -48,7 +49,7 @@ pub struct ExitError {
 
 impl ExitError {
     /// Returns what is wrong, without the advice, which may be about the options of another command.
-    pub(crate) fn problem(&self) -> String {
+    pub fn problem(&self) -> String {
         self.what.split(';').next().unwrap_or_default().to_owned()
     }
 
@@ -66,6 +67,21 @@ impl ExitError {
     /// Creates an error with [`Exit::Io`].
     pub fn io(what: impl Display) -> Self {
         Self::new(Exit::Io, what)
+    }
+}
+
+impl From<HsmError> for ExitError {
+    fn from(error: HsmError) -> Self {
+        let exit = match error.kind {
+            HsmErrorKind::PinRejected | HsmErrorKind::PinLocked => Exit::Password,
+            HsmErrorKind::Unusable => Exit::Failed,
+            HsmErrorKind::Session
+            | HsmErrorKind::Device
+            | HsmErrorKind::LoginUnclear
+            | HsmErrorKind::Process
+            | HsmErrorKind::TimedOut => Exit::Io,
+        };
+        Self::new(exit, error.what)
     }
 }
 

@@ -10,7 +10,6 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use clap::builder::{PathBufValueParser, TypedValueParser};
 use tezos::typed::trim;
 use zeroize::Zeroizing;
 
@@ -186,11 +185,6 @@ pub fn argument(typed: &str) -> Result<PathBuf, String> {
         Err(_) if Path::new(typed).exists() => Ok(typed.into()),
         meant => meant,
     }
-}
-
-/// Returns the parser for an argument that is a path.
-pub fn path_argument() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|typed| typed.to_str().map(argument).unwrap_or(Ok(typed)))
 }
 
 /// Returns the first variable of a shell in a text, such as `$HOME`.

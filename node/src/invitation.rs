@@ -10,36 +10,42 @@ use raft_store::member::Member;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-pub(crate) use self::code::Code;
+pub use self::code::Code;
 
 /// An invitation, as its node stores it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Invitation {
-    pub(crate) code: Code,
+pub struct Invitation {
+    /// What a guest must know.
+    pub code: Code,
     /// When it ends, in seconds since 1970.
     pub(crate) ends_at_s: u64,
     /// The nodes that the guests replace. If there are none, two guests are added.
-    pub(crate) replaces: BTreeSet<u64>,
-    pub(crate) guests: Vec<Guest>,
+    pub replaces: BTreeSet<u64>,
+    /// The guests that have arrived.
+    pub guests: Vec<Guest>,
     /// The keys that the guests get, once the operator has said yes. A script says that before they come.
-    pub(crate) confirmed: Option<Vec<PublicKeyHash>>,
+    pub confirmed: Option<Vec<PublicKeyHash>>,
     /// What has failed, once the node has done all that it can.
-    pub(crate) finished: Option<Vec<String>>,
+    pub finished: Option<Vec<String>>,
 }
 
 /// A node that waits to be added.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Guest {
-    pub(crate) name: String,
-    pub(crate) member: Member,
+pub struct Guest {
+    /// Its name.
+    pub name: String,
+    /// Its address and its key.
+    pub member: Member,
 }
 
 /// What `quorate join` sends.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) enum Visit {
-    /// Before it has written anything. It would like to have this name.
+pub enum Visit {
+    /// Before it has written anything.
     Ask {
+        /// `host:port` of its peer port.
         address: String,
+        /// The name that it would like to have.
         name: Option<String>,
     },
     /// When its node runs.
@@ -48,26 +54,34 @@ pub(crate) enum Visit {
 
 /// The answer to a [`Visit`]. It has no secret.
 #[derive(Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Welcome {
-    /// The names of the inviting node, and of the guest.
-    pub(crate) host: String,
-    pub(crate) name: String,
-    pub(crate) version: String,
-    pub(crate) now_s: u64,
-    pub(crate) members: Vec<Member>,
-    pub(crate) guests: Vec<Guest>,
+pub struct Welcome {
+    /// The name of the inviting node.
+    pub host: String,
+    /// The name of the guest.
+    pub name: String,
+    /// The version of the inviting node.
+    pub version: String,
+    /// Its clock, in seconds since 1970.
+    pub now_s: u64,
+    /// The nodes of its cluster.
+    pub members: Vec<Member>,
+    /// The guests that have arrived.
+    pub guests: Vec<Guest>,
     /// How many guests are still expected.
-    pub(crate) missing: usize,
-    pub(crate) is_confirmed: bool,
-    /// Settings for the guest.
-    pub(crate) octez_node: Option<String>,
-    pub(crate) baker: Option<PublicKeyHash>,
-    pub(crate) has_hsm: bool,
+    pub missing: usize,
+    /// Whether the operator has said yes.
+    pub is_confirmed: bool,
+    /// The setting `octez_node` for the guest.
+    pub octez_node: Option<String>,
+    /// The setting `baker` for the guest.
+    pub baker: Option<PublicKeyHash>,
+    /// Whether the inviting node keeps its keys in an HSM.
+    pub has_hsm: bool,
 }
 
 impl Invitation {
     /// Returns how many guests are still expected.
-    pub(crate) fn missing(&self) -> usize {
+    pub fn missing(&self) -> usize {
         let places = if self.replaces.is_empty() {
             2
         } else {
@@ -77,7 +91,7 @@ impl Invitation {
     }
 
     /// Returns whether all guests are here and confirmed. The code is worthless from then on.
-    pub(crate) fn is_used(&self) -> bool {
+    pub fn is_used(&self) -> bool {
         self.missing() == 0 && self.confirmed.is_some()
     }
 
@@ -107,20 +121,21 @@ impl Invitation {
 }
 
 impl Guest {
-    pub(crate) fn describe(&self) -> String {
+    /// Returns its name and its address.
+    pub fn describe(&self) -> String {
         format!("{} at {}", self.name, short(&self.member.address))
     }
 }
 
 /// Returns `HOST:PORT` as people type it: without the usual port, and then without brackets.
-pub(crate) fn short(address: &str) -> &str {
+pub fn short(address: &str) -> &str {
     address
         .strip_suffix(":7101")
         .map_or(address, |host| host.trim_matches(['[', ']']))
 }
 
 /// Says that the machine `who` at `from` cannot reach a port of another.
-pub(crate) fn firewall(who: &str, from: &str, to: &str, why: &str) -> String {
+pub fn firewall(who: &str, from: &str, to: &str, why: &str) -> String {
     let host = |address: &str| {
         address
             .rsplit_once(':')

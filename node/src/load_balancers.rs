@@ -12,7 +12,7 @@ const EXAMPLE: &str = "10.0.0.1:6732";
 const EXAMPLE_STANDS_FOR: &str = "127.0.0.101";
 
 /// Returns the new lines, with the ports of this node.
-pub(crate) fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
+pub fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
     new_lines(hosts, config.signer.listen, config.ops_listen)
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn haproxy(config: &Config, hosts: &[(String, &str)]) -> Option<Strin
 }
 
 /// Returns the commands that give HAProxy the configuration of this node.
-pub(crate) fn update(config: &Config) -> [String; 2] {
+pub fn update(config: &Config) -> [String; 2] {
     let host = config.peers_address.rsplit_once(':').unwrap_or_default().0;
     let port = config.ops_listen.port();
     [

@@ -1,6 +1,6 @@
 //! Asks an octez-node for the head of the chain, about bakers, and for its mempool.
 
-pub(crate) mod baker;
+pub mod baker;
 pub(crate) mod delegate;
 pub mod mempool;
 
@@ -98,7 +98,7 @@ impl OctezNode {
     }
 
     /// Returns the chain that it must be on.
-    pub(crate) const fn chain(&self) -> ChainId {
+    pub const fn chain(&self) -> ChainId {
         self.chain
     }
 
@@ -135,7 +135,10 @@ impl OctezNode {
     }
 
     /// Reads an address, which may lack its port, and asks the node for its chain.
-    pub(crate) async fn find(text: &str) -> Result<Self, ExitError> {
+    ///
+    /// # Errors
+    /// Returns an error if the address is wrong, or no octez-node answers there.
+    pub async fn find(text: &str) -> Result<Self, ExitError> {
         let full = match text.parse::<IpAddr>() {
             Ok(address) => SocketAddr::new(address, 8732).to_string(),
             Err(_) if !text.contains([':', '/']) => format!("{text}:8732"),
@@ -156,7 +159,7 @@ impl OctezNode {
     }
 
     /// Returns the text for `octez_node` and `--head`. It may have a password.
-    pub(crate) fn setting(&self) -> String {
+    pub fn setting(&self) -> String {
         match self.chain {
             ChainId::MAINNET => self.node.to_string(),
             chain => format!("{chain}={}", self.node),
@@ -164,12 +167,12 @@ impl OctezNode {
     }
 
     /// Returns whether the URL has more than a host and a port, such as a password.
-    pub(crate) fn may_be_secret(&self) -> bool {
+    pub fn may_be_secret(&self) -> bool {
         !self.setting().ends_with(&self.name())
     }
 
     /// Returns the address for messages. The rest of the URL may have a password or the key of an account.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         let url = reqwest::Url::parse(&self.node.to_string());
         url.map_or_else(
             |_wrong| String::new(),

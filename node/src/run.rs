@@ -56,7 +56,7 @@ use crate::{heartbeat, power, telemetry};
 pub use capabilities::watch as watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
-pub(crate) use process::Signals;
+pub use process::Signals;
 pub use process::{PARENT_PID, die_with_parent, harden};
 use process::{allow_open_files, catch_hangup, reopen_audit};
 use signing::Signing;

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cli::dev::cluster::Cluster;
+use cli::dev::config::Plan;
+use cli::dev::ports::Ports;
 use client::{Client, Options};
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use node::dev::cluster::Cluster;
-use node::dev::config::Plan;
-use node::dev::ports::Ports;
 use node::http_client;
 use parking_lot::Mutex;
 use rustix::process::Signal;

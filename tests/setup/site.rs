@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use std::{fs, thread};
 
-use node::dev::message::consensus;
+use cli::dev::message::consensus;
 use parking_lot::Mutex;
 use raft_store::replica::system_clock;
 use rustix::net::sockopt::socket_peercred;

@@ -1,11 +1,11 @@
 //! A cluster with one key, its octez-node, and another signer with the same key.
 
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use cli::dev::message::consensus;
+use cli::dev::process::NodeProcess;
 use node::admin::{KeyPolicyReport, Status};
 use node::config::PasswordSource;
-use node::dev::config::Plan;
-use node::dev::deadline::wait_for;
-use node::dev::message::consensus;
-use node::dev::process::NodeProcess;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use super::chain::Chain;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::replica::system_clock;
 use ring::digest::{SHA256, digest};

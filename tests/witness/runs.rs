@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::env;
 use std::time::Duration;
 
+use cli::dev::cluster::Cluster;
+use cli::dev::config::Plan;
 use client::Client;
 use futures_util::future::join_all;
-use node::dev::cluster::Cluster;
-use node::dev::config::Plan;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tezos::{Curve, Kind, PublicKey, SecretKey};

@@ -81,7 +81,7 @@ async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
         let lacks = status.contains("has no `octez_node` in node.toml");
         (counts && lacks).then_some(()).ok_or(status)
     };
-    let shown = node::dev::deadline::wait_for("the counts", crate::world::PATIENCE, look);
+    let shown = cli::dev::deadline::wait_for("the counts", crate::world::PATIENCE, look);
     shown.await.unwrap();
 }
 

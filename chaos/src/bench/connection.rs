@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use node::dev::cluster::Cluster;
-use node::dev::message::consensus;
+use cli::dev::cluster::Cluster;
+use cli::dev::message::consensus;
 use raft_store::replica::system_clock;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use node::dev::cluster::Cluster;
-use node::dev::deadline::wait_for;
-use node::dev::process::NodeProcess;
+use cli::dev::cluster::Cluster;
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
 use rustix::process::Signal;
 use tezos::{Curve, PublicKeyHash};
 use tokio::time::sleep;

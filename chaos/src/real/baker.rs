@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::Event;
+use cli::dev::deadline::Deadline;
 use client::{Client, ClientError, Options};
-use node::dev::deadline::Deadline;
 use tezos::PublicKey;
 
 use super::error::ScenarioError;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use node::dev::ports::Ports;
+use cli::dev::ports::Ports;
 use raft_store::disk;
 
 use super::error::ScenarioError;

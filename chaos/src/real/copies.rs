@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use node::dev::ports::Ports;
-use node::dev::process::NodeProcess;
+use cli::dev::ports::Ports;
+use cli::dev::process::NodeProcess;
 use raft_store::disk;
 
 use super::config::{self, Settings};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use node::dev::deadline::wait_for;
-use node::dev::message::consensus;
+use cli::dev::deadline::wait_for;
+use cli::dev::message::consensus;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tezos::{Kind, Level, LevelRound, PublicKey, Round};

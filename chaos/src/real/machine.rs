@@ -4,10 +4,10 @@ use std::fs::{self, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
+use cli::dev::process::NodeProcess;
 use lossyfs::{Control, Mount};
-use node::dev::deadline::wait_for;
-use node::dev::ports::Ports;
-use node::dev::process::NodeProcess;
 use raft_store::disk;
 use rustix::process::Signal;
 use tokio::time::Duration;

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use node::dev::ports::Ports;
+use cli::dev::ports::Ports;
 use raft_store::disk;
 use rustix::io::{FdFlags, fcntl_setfd};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{Event, Line};
+use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::ports::Ports;
 use node::admin::{AdminClient, KeyReport, Status};
-use node::dev::deadline::{Deadline, wait_for};
-use node::dev::ports::Ports;
 use raft_store::disk;
 
 use super::audit;

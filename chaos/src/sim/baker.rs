@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::dev::message::consensus;
+use cli::dev::message::consensus;
 use tezos::{ChainId, Curve, Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -10,7 +10,7 @@ pub mod signers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::dev::message::consensus;
+use cli::dev::message::consensus;
 use tezos::{Kind, LevelRound};
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use checker::history::Event;
-use node::dev::message::consensus;
+use cli::dev::message::consensus;
 use raft_store::audit::AuditedWatermark;
 use raft_store::codec;
 use tezos::Kind;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{Action, OperatorReply};
-use node::dev::message::consensus;
+use cli::dev::message::consensus;
 use raft_store::command::{Edit, Enrollment, OperatorCommand, Refusal};
 use raft_store::state::SignatureMode;
 use tezos::{Kind, Level, PublicKeyHash};

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::Event;
+use cli::dev::message::consensus;
+use cli::recovery::{FirstLevels, MARGIN, OldCluster, export_disk};
 use node::admin::WatermarkExport;
-use node::dev::message::consensus;
-use node::recovery::{FirstLevels, MARGIN, OldCluster, export_disk};
 use raft_store::command::OperatorCommand;
 use raft_store::identity::ClusterState;
 use tezos::{Kind, Level, PublicKeyHash};

@@ -12,13 +12,13 @@ use crate::peers::tls_transport::OTHER_VERSION;
 
 impl Status {
     /// Returns the name of this node.
-    pub(crate) fn own_name(&self) -> &str {
+    pub fn own_name(&self) -> &str {
         let own = self.nodes.iter().find(|node| self.me == Some(node.id));
         own.map_or("this node", |node| &node.name)
     }
 
     /// Returns a name and the host of each voter. A load balancer needs different names.
-    pub(crate) fn hosts(&self) -> Vec<(String, &str)> {
+    pub fn hosts(&self) -> Vec<(String, &str)> {
         let names: BTreeSet<_> = self.nodes.iter().map(|node| &node.name).collect();
         let name = |node: &NodeReport| match names.len() == self.nodes.len() {
             true => node.name.clone(),
@@ -31,7 +31,10 @@ impl Status {
     }
 
     /// Returns the id of the node with this name, address or id. An id need not be a member any more.
-    pub(crate) fn find(&self, text: &str) -> Result<u64, ExitError> {
+    ///
+    /// # Errors
+    /// Returns an error if no node fits, or several.
+    pub fn find(&self, text: &str) -> Result<u64, ExitError> {
         let mut found = self.nodes.iter().filter(|node| {
             let host = node
                 .address
@@ -59,7 +62,7 @@ impl Status {
     }
 
     /// Says that another signer uses a key, or that a baker was denounced.
-    pub(crate) fn stake_at_risk(&self) -> Option<Signing> {
+    pub fn stake_at_risk(&self) -> Option<Signing> {
         let stopped = self.keys.iter().find(|key| key.other_signer.is_some());
         let denounced = self.keys.iter().find(|key| key.denunciations > 0);
         let (title, key) = match stopped {
@@ -245,7 +248,7 @@ impl Status {
 
 impl NodeReport {
     /// Returns its name and its address.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         format!(
             "{} ({})",
             self.name,

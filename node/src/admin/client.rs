@@ -123,12 +123,13 @@ impl AdminClient {
         self.send(request.timeout(Duration::from_secs(600))).await
     }
 
-    pub(crate) async fn invitation(&self) -> Result<Option<Invitation>, ExitError> {
+    /// Returns the invitation of the node, if it has one.
+    pub async fn invitation(&self) -> Result<Option<Invitation>, ExitError> {
         self.send(self.http.get(url("/invitation"))).await
     }
 
     /// Replaces the invitation, unless it differs from the one that was `seen`.
-    pub(crate) async fn replace_invitation(
+    pub async fn replace_invitation(
         &self,
         seen: Option<&Invitation>,
         new: Option<&Invitation>,

@@ -9,7 +9,7 @@ use super::checker::Checker;
 
 /// Returns whether a text is `host:port`, and other machines may find that host. An IPv6 address needs
 /// brackets.
-pub(crate) fn is_host_and_port(address: &str) -> bool {
+pub fn is_host_and_port(address: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     address.rsplit_once(':').is_some_and(|(host, port)| {
         let bare = host

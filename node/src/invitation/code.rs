@@ -11,10 +11,14 @@ const DIGITS: &str = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
 /// The code of an invitation.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Code([[u8; 4]; 4]);
+pub struct Code([[u8; 4]; 4]);
 
 impl Code {
-    pub(crate) fn random() -> Result<Self, getrandom::Error> {
+    /// Creates a new code.
+    ///
+    /// # Errors
+    /// Returns an error if the system has no random numbers.
+    pub fn random() -> Result<Self, getrandom::Error> {
         let mut parts = [[0; 4]; 4];
         getrandom::fill(parts.as_flattened_mut())?;
         Ok(Self(parts.map(|part| part.map(|byte| byte & 31))))

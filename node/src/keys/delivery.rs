@@ -193,7 +193,7 @@ fn key_files(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> 
 }
 
 /// Returns the HSMs that sign.
-pub(crate) fn tokens(config: &Config) -> impl Iterator<Item = &TokenSource> {
+pub fn tokens(config: &Config) -> impl Iterator<Item = &TokenSource> {
     config
         .keystores
         .iter()

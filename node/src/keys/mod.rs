@@ -8,7 +8,7 @@
 //! a key are private to the signer that took the message out of a grant or a permit.
 
 pub mod credential;
-pub(crate) mod delivery;
+pub mod delivery;
 mod error;
 pub mod file;
 pub mod file_lock;

@@ -13,11 +13,13 @@ const RECENT_BLOCKS: u32 = 10;
 
 /// A key that a baker signs with.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BakerKey {
-    pub(crate) hash: PublicKeyHash,
-    pub(crate) role: KeyRole,
+pub struct BakerKey {
+    /// The hash of the public key.
+    pub hash: PublicKeyHash,
+    /// How the baker uses it.
+    pub role: KeyRole,
     /// The cycle in which it becomes active, unless it is.
-    pub(crate) pending: Option<u32>,
+    pub pending: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -35,7 +37,10 @@ struct Key {
 
 impl OctezNode {
     /// Returns the consensus keys of a baker, the active one first, then its companion keys.
-    pub(crate) async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, ExitError> {
+    ///
+    /// # Errors
+    /// Returns an error if the octez-node does not answer, or does not know the baker.
+    pub async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, ExitError> {
         let mut keys: Vec<BakerKey> = Vec::new();
         for (name, role) in [
             ("consensus_key", KeyRole::Consensus),
@@ -68,10 +73,10 @@ impl OctezNode {
     }
 
     /// Returns the last level that one of these keys has attested in the last minute. A small baker may have had no turn.
-    pub(crate) async fn last_attested(
-        &self,
-        keys: &[PublicKeyHash],
-    ) -> Result<Option<Level>, ExitError> {
+    ///
+    /// # Errors
+    /// Returns an error if the octez-node does not answer.
+    pub async fn last_attested(&self, keys: &[PublicKeyHash]) -> Result<Option<Level>, ExitError> {
         let (_, head) = self.head().await?;
         let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();
         for block in (0..RECENT_BLOCKS).filter_map(|back| head.get().checked_sub(back)) {

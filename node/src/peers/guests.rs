@@ -115,8 +115,11 @@ async fn connect(tcp: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
         .await
 }
 
-/// Sends a visit. The outer error means that the other end does not have this code.
-pub(crate) async fn visit(
+/// Sends a visit.
+///
+/// # Errors
+/// Returns an error if the other end does not have this code. The inner error is its refusal.
+pub async fn visit(
     tcp: TcpStream,
     code: &Code,
     visit: &Visit,

@@ -9,7 +9,7 @@ pub mod addresses;
 pub mod candidate_filter;
 mod connection;
 mod frame;
-pub(crate) mod guests;
+pub mod guests;
 pub mod link;
 pub mod peer_table;
 pub mod pins;

@@ -107,13 +107,18 @@ pub(super) fn allow_open_files(limits: &Limits) -> Result<(), ExitError> {
 }
 
 /// SIGTERM and SIGINT.
-pub(crate) struct Signals {
+#[derive(Debug)]
+pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
-    pub(crate) fn catch() -> io::Result<Self> {
+    /// Catches both signals from now on.
+    ///
+    /// # Errors
+    /// Returns an error if the system does not allow that.
+    pub fn catch() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -121,7 +126,7 @@ impl Signals {
     }
 
     /// Waits for the next signal, and returns its name.
-    pub(crate) async fn next(&mut self) -> &'static str {
+    pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",

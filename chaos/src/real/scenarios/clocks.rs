@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 use raft_store::disk;
 use serde::Deserialize;
 

@@ -118,7 +118,7 @@ async fn full_disk(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 
 /// Waits until another node is the leader.
 async fn other_leader(context: &ScenarioContext, old: u64) -> Result<(), ScenarioError> {
-    let moved = node::dev::deadline::wait_for("a leader with space", PATIENCE, || async {
+    let moved = cli::dev::deadline::wait_for("a leader with space", PATIENCE, || async {
         match context.world() {
             Ok(world) => match world.leader().await {
                 Ok(leader) if leader != old => Ok(()),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use checker::history::Event;
+use cli::dev::message::consensus;
 use lossyfs::Survival;
-use node::dev::message::consensus;
 use tezos::{Kind, Level, LevelRound, Round};
 
 use crate::real::baker::{Baker, Decision};

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use checker::history::HighWatermark;
+use cli::dev::deadline::Deadline;
 use node::admin::AdminClient;
-use node::dev::deadline::Deadline;
 use raft_store::disk;
 use rand::RngExt as _;
 use rustix::process::Signal;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use checker::history::Event;
-use node::dev::deadline::wait_for;
+use cli::dev::deadline::wait_for;
 
 use crate::real::context::ScenarioContext;
 use crate::real::control_group::ControlGroup;

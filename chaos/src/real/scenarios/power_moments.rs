@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use cli::dev::deadline::Deadline;
 use lossyfs::{Slow, Survival};
-use node::dev::deadline::Deadline;
 use raft_store::disk;
 use rand::RngExt as _;
 

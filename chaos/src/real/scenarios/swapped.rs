@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use node::dev::deadline::{Deadline, wait_for};
+use cli::dev::deadline::{Deadline, wait_for};
 
 use crate::real::context::ScenarioContext;
 use crate::real::copies;

@@ -4,9 +4,6 @@ use tezos::message::SignableMessage;
 use tezos::{Curve, LevelRound, Round, SecretKey, Signature};
 
 use super::*;
-use crate::admin::KeyPolicyReport;
-use crate::dev::message::consensus;
-use crate::keys_file::enrollment;
 
 const CHAIN: ChainId = ChainId::MAINNET;
 const CURVES: [Curve; 4] = [
@@ -30,15 +27,39 @@ impl Baker {
     fn new(curve: Curve) -> Self {
         let secret = SecretKey::generate(curve).unwrap();
         let (public, chains) = (secret.public_key(), [(CHAIN, level(130))].into());
-        let enrollment = enrollment(public.clone(), Chains::Listed(chains), Edit::default());
-        let key = KeyPolicyReport::from(&enrollment).to_key(public.clone());
+        let key = EnrolledKey::new(
+            public.clone(),
+            Edit::default().of_new_key(Chains::Listed(chains)),
+            0,
+        );
+        let key = EnrolledKey {
+            enabled: true,
+            ..key
+        };
         Self { secret, key }
     }
 
     fn signs_on(&self, chain: ChainId, at: u32, round: u32, content: u64) -> Pending {
         let curve = self.key.public_key.curve();
         let at = LevelRound::new(level(at), Round::new(round).unwrap());
-        let bytes = consensus(curve, Kind::Preattestation, chain, at, content);
+        // A tz4 key signs another tag, and no slot.
+        let tag: &[u8] = if curve == Curve::Bls12_381 {
+            &[40]
+        } else {
+            &[20, 0, 0]
+        };
+        let (level, round) = (at.level.get().to_be_bytes(), at.round.get().to_be_bytes());
+        let payload = content.to_be_bytes().repeat(4);
+        let bytes = [
+            &[0x12],
+            &chain.as_bytes()[..],
+            &[0; 32],
+            tag,
+            &level,
+            &round,
+            &payload,
+        ]
+        .concat();
         let signature = self.secret.sign(&bytes);
         let Ok(SignableMessage::Consensus(message)) = SignableMessage::decode(curve, bytes) else {
             panic!("no preattestation")

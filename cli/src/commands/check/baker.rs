@@ -1,0 +1,131 @@
+//! The checks on the machine of the baker: they ask as octez does, through the load balancer. Nothing is signed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use node::exit::{Exit, ExitError};
+use node::http_client::{self, describe};
+use reqwest::Url;
+use tezos::PublicKeyHash;
+
+use super::findings::{Cost, Findings};
+use crate::commands::key::old_signer::NO_KEY;
+use crate::commands::wallets::Wallet;
+
+pub(super) async fn look(findings: &mut Findings, typed: &str) -> Result<(), ExitError> {
+    let full = if typed.contains("://") {
+        typed.to_owned()
+    } else {
+        format!("http://{typed}")
+    };
+    let (base, given) = split(&full);
+    let url = Url::parse(base)
+        .ok()
+        .filter(|url| url.scheme().starts_with("http"));
+    let url = url.ok_or_else(|| {
+        ExitError::new(
+            Exit::Config,
+            "this is no address of a signer; write one such as http://127.0.0.1:6732",
+        )
+    })?;
+    let shown = url.origin().ascii_serialization();
+    let problem = match get(&format!("{base}/keys/{NO_KEY}")).await {
+        Err(error) => Some(format!(
+            "Your baker gets no signatures: nothing answers at {shown} ({error}). Run:\n  systemctl restart haproxy\nIf you have no cluster yet, run `quorate setup` on its first machine."
+        )),
+        Ok((502..=504, _)) => Some(format!(
+            "Your baker gets no signatures: {shown} reaches no node that is ready.\nOn a node, run:\n  quorate check"
+        )),
+        Ok((_, body)) if body.contains("`quorate key") => None,
+        Ok((_, body)) => Some(format!(
+            "{shown} does not answer as Quorate does: {:?}\nIf that is your old signer, stop it for good, then run:\n  systemctl restart haproxy",
+            body.chars().take(200).collect::<String>()
+        )),
+    };
+    let answers = problem.is_none();
+    findings.add("Quorate answers at this address", Cost::RewardsNow, problem);
+    if answers {
+        findings.title = Some(format!(
+            "Quorate answers at {shown}. `quorate check` on a node says more."
+        ));
+        keys(findings, base, given).await;
+    }
+    Ok(())
+}
+
+/// Compares the wallets of this machine with the keys of the cluster.
+async fn keys(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>) {
+    let is_enrolled = async |key| matches!(get(&format!("{base}/keys/{key}")).await, Ok((200, _)));
+    let (mut asked, mut elsewhere) = (BTreeSet::from_iter(given), Vec::new());
+    for wallet in Wallet::all()
+        .iter()
+        .filter(|wallet| wallet.0.to_string_lossy().ends_with("client"))
+    {
+        let text = wallet.text("secret_keys").unwrap_or_default();
+        for alias in wallet
+            .aliases()
+            .into_iter()
+            .filter(|alias| text.contains(&format!("{:?}", alias.name)))
+        {
+            let (name, key) = (alias.name, alias.value);
+            let same = |address: &str| {
+                address
+                    .replace("\\/", "/")
+                    .replace("localhost", "127.0.0.1")
+            };
+            if text.split('"').any(|value| {
+                value.starts_with("http") && same(value) == same(&format!("{base}/{key}"))
+            }) {
+                asked.insert(key);
+            } else if is_enrolled(key).await {
+                elsewhere.push(format!(
+                    "{} signs with {key} in another way.\nIf a baker uses it, you can get slashed. Keep a copy offline, and run as its user:\n  octez-client import secret key {name:?} {base}/{key} --force",
+                    wallet.0.display()
+                ));
+            }
+        }
+    }
+    findings.add("no wallet here bypasses Quorate", Cost::Stake, elsewhere);
+    let mut unknown = Vec::new();
+    for key in &asked {
+        if !is_enrolled(*key).await {
+            unknown.push(format!("Your baker asks for {key}, which is not enrolled. On a node, run:\n  quorate key add"));
+        }
+    }
+    if !asked.is_empty() {
+        findings.add(
+            "the keys that your baker asks for are enrolled",
+            Cost::RewardsNow,
+            unknown,
+        );
+    }
+}
+
+/// Splits off the key with which the address in a wallet ends.
+fn split(url: &str) -> (&str, Option<PublicKeyHash>) {
+    let url = url.trim_end_matches('/');
+    let with_key = url
+        .rsplit_once('/')
+        .and_then(|(base, key)| Some((base, Some(key.parse().ok()?))));
+    with_key.unwrap_or((url, None))
+}
+
+async fn get(url: &str) -> Result<(u16, String), String> {
+    let asked = async {
+        let http = if url.starts_with("https:") {
+            http_client::https_builder()
+        } else {
+            http_client::builder()
+        };
+        let answer = http
+            .timeout(Duration::from_secs(10))
+            .build()?
+            .get(url)
+            .send()
+            .await?;
+        Ok((answer.status().as_u16(), answer.text().await?))
+    };
+    asked
+        .await
+        .map_err(|error: reqwest::Error| describe(&error.without_url()))
+}

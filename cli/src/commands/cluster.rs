@@ -1,0 +1,136 @@
+//! `quorate cluster`: create a cluster, show its nodes, and change them.
+
+pub(super) mod change;
+mod forget;
+pub(super) mod recover;
+
+use std::path::Path;
+
+use clap::Subcommand;
+use node::admin::AddressRequest;
+use node::cluster::MemberSpec;
+use node::config::is_host_and_port;
+use node::exit::{Exit, ExitError};
+
+use super::args::Json;
+use super::{output, status, with_node};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Create a cluster. Run the same command on every node; it is safe to repeat
+    #[command(alias = "form")]
+    Bootstrap {
+        /// What `quorate init` printed on each node
+        #[arg(required = true, value_name = "ADDRESS#FINGERPRINT")]
+        members: Vec<MemberSpec>,
+        /// Create a cluster of one node, which stops signing if this one fails. Add two more later
+        /// with `quorate cluster add`
+        #[arg(long)]
+        single: bool,
+    },
+    /// Show all nodes, as seen from this one
+    Status(Json),
+    /// Replace nodes permanently, for example after a disk failed
+    Replace {
+        /// The name, address or id of the old node, and what `quorate init --join` printed on the new one. May be
+        /// repeated
+        #[arg(required = true, num_args = 2.., value_names = ["ID", "ADDRESS#FINGERPRINT"])]
+        nodes: Vec<String>,
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Add two nodes, so that one more may fail
+    Add {
+        /// What `quorate init --join` printed on each new node
+        #[arg(required = true, value_name = "ADDRESS#FINGERPRINT")]
+        members: Vec<MemberSpec>,
+    },
+    /// Remove two nodes permanently
+    Remove {
+        /// The names, addresses or ids of the nodes
+        #[arg(required = true, value_name = "ID")]
+        nodes: Vec<String>,
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Let this new cluster sign with the keys of one that lost its majority
+    Recover(recover::Args),
+    /// Stop looking for a node of the lost cluster, because its disk is destroyed or erased
+    Forget {
+        /// Its last address
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Set the address of a node that moved, if this node cannot reach it any other way
+    Address {
+        /// The name, address or id of the node
+        node: String,
+        /// Its new address
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+    },
+}
+
+impl Command {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        match self {
+            Self::Bootstrap { members, single } => bootstrap(file, members, single),
+            Self::Status(args) => status::run(file, true, args.json),
+            Self::Replace { nodes, yes } => {
+                let (join, leave) = change::parse_pairs(&nodes)?;
+                change::run(file, join, &leave, yes)
+            }
+            Self::Add { members } => change::run(file, members, &[], true),
+            Self::Remove { nodes, yes } => change::run(file, Vec::new(), &nodes, yes),
+            Self::Recover(args) => args.run(file),
+            Self::Forget { address, yes } => forget::run(file, &address, yes),
+            Self::Address { node, address } => set_address(file, &node, address),
+        }
+    }
+}
+
+fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), ExitError> {
+    match (members.len(), single) {
+        (1, true) | (3 | 5, false) => {}
+        (count, _) => {
+            let what = format!(
+                "a cluster has 3 or 5 members, not {count}; to begin with 1 member, use `--single`"
+            );
+            return Err(ExitError::new(Exit::Config, what));
+        }
+    }
+    let cluster = with_node(file, async |node| node.bootstrap(&members).await)?;
+    let (me, id) = (cluster.me, cluster.cluster_id);
+    output::line(&format!("this is node {me} of cluster {id}"));
+    match cluster.leader {
+        Some(leader) => output::line(&format!(
+            "node {leader} is the leader: the cluster is ready"
+        )),
+        None => output::note("no leader yet; run the same command on the other nodes"),
+    }
+    Ok(())
+}
+
+fn set_address(file: &Path, node: &str, address: String) -> Result<(), ExitError> {
+    if !is_host_and_port(&address) {
+        let what = format!(
+            "{address:?} is not an address; use HOST:PORT, with brackets around an IPv6 address"
+        );
+        return Err(ExitError::new(Exit::Config, what));
+    }
+    with_node(file, async |own| {
+        let node = own.status().await?.find(node)?;
+        let request = AddressRequest { node, address };
+        own.set_address(&request).await?;
+        let AddressRequest { node, address } = request;
+        output::line(&format!(
+            "using {address} for node {node} until node {node} reports another address"
+        ));
+        Ok(())
+    })
+}

@@ -1,0 +1,261 @@
+//! `quorate cluster replace`, `add` and `remove`: change which nodes belong to the cluster.
+//!
+//! The command commits what the cluster should look like, and the leader does the rest. This
+//! process only shows the progress, so ending it changes nothing, and the same command can be run
+//! again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use node::admin::{AdminClient, NodeReport, Status};
+use node::cluster::MemberSpec;
+use node::config::Config;
+use node::exit::{Exit, ExitError};
+use node::load_balancers;
+use raft_store::command::OperatorCommand;
+use raft_store::member::Fingerprint;
+use raft_store::state::NodeStatus;
+use tokio::time::{Instant, sleep};
+
+use crate::commands::key::check;
+use crate::commands::status::settled;
+use crate::commands::{output, with_node};
+
+/// How long the command waits for the next step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval at which it asks the node for its status.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// Parses pairs of an old node and a new node.
+///
+/// # Errors
+/// Returns an error if a pair is incomplete or invalid.
+pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<String>), ExitError> {
+    let invalid = |what: String| ExitError::new(Exit::Config, what);
+    let (mut join, mut leave) = (Vec::new(), Vec::new());
+    for pair in args.chunks(2) {
+        let [id, member] = pair else {
+            let what = "each old node needs a new one; use `quorate cluster replace ID MEMBER`";
+            return Err(invalid(what.to_owned()));
+        };
+        leave.push(id.clone());
+        join.push(member.parse()?);
+    }
+    Ok((join, leave))
+}
+
+/// Adds and removes nodes, and shows the progress until the change is complete.
+pub(super) fn run(
+    file: &Path,
+    join: Vec<MemberSpec>,
+    leave: &[String],
+    yes: bool,
+) -> Result<(), ExitError> {
+    let config = Config::load(file)?;
+    with_node(file, async |node| {
+        let status = node.status().await?;
+        let leave = leave.iter().map(|text| status.find(text));
+        let leave: BTreeSet<u64> = leave.collect::<Result<_, _>>()?;
+        check_responding(&status, &leave)?;
+        for old in status.nodes.iter().filter(|node| leave.contains(&node.id)) {
+            if responds(&status, old) && old.status < NodeStatus::Leaving {
+                let question = format!("Node {} is running. Remove it permanently?", old.id);
+                output::confirm(&question, yes)?;
+            }
+        }
+        let command = OperatorCommand::ChangeNodes {
+            join: join.iter().map(MemberSpec::member).collect(),
+            leave: leave.clone(),
+        };
+        node.propose(command).await?;
+        let status = Progress::new(&join, &leave, &status).watch(&node).await?;
+        conclude(&node, &config, status).await
+    })
+}
+
+/// Prints what is still to do after a change. `status` is the last one.
+async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<(), ExitError> {
+    load_balancers::lines(config, &status.hosts())
+        .iter()
+        .for_each(|line| output::line(line));
+    let own = status.nodes.iter().find(|node| status.me == Some(node.id));
+    if own.is_none_or(|own| !own.votes) {
+        output::line("this node was removed and has stopped");
+        return Ok(());
+    }
+    check::print_missing(node, &check::enabled_keys(node).await?).await;
+    output::line(&settled(node).await?.conclusion());
+    Ok(())
+}
+
+fn responds(status: &Status, node: &NodeReport) -> bool {
+    status.me == Some(node.id) || node.role != "unknown"
+}
+
+/// Checks that every voter that stays responds. With one missing, the cluster could lose its
+/// majority in the middle of the change.
+pub(in crate::commands) fn check_responding(
+    status: &Status,
+    leave: &BTreeSet<u64>,
+) -> Result<(), ExitError> {
+    let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
+    let missing = voters.iter().filter(|node| !responds(status, node));
+    let missing: Vec<_> = missing.collect();
+    if status.may_fail.is_none() && status.me.is_some() {
+        let (here, all) = (voters.len().saturating_sub(missing.len()), voters.len());
+        return Err(ExitError::failed(format!(
+            "only {here} of {all} nodes respond, and a change needs a majority; start the others, or \
+             if they are lost permanently, see `quorate cluster recover --help`"
+        )));
+    }
+    let staying =
+        |node: &&&&NodeReport| node.status == NodeStatus::Voter && !leave.contains(&node.id);
+    match missing.iter().find(staying) {
+        None => Ok(()),
+        Some(node) => Err(ExitError::failed(format!(
+            "node {} does not respond and would remain in the cluster; start it, or replace it in the \
+             same command",
+            node.id
+        ))),
+    }
+}
+
+/// Returns whether a node has reported for each key whether it can sign with it.
+fn reported_keys(status: &Status, node: &NodeReport) -> bool {
+    let mut nodes = status.nodes.iter();
+    nodes.all(|other| other.can_sign.len() <= node.can_sign.len())
+}
+
+/// A change in progress.
+struct Progress {
+    /// The fingerprints of the new nodes.
+    join: BTreeSet<Fingerprint>,
+    /// The old nodes and their addresses.
+    leave: BTreeMap<u64, String>,
+    /// What was printed.
+    printed: BTreeSet<String>,
+}
+
+impl Progress {
+    fn new(join: &[MemberSpec], leave: &BTreeSet<u64>, status: &Status) -> Self {
+        let address = |id: &u64| {
+            let node = status.nodes.iter().find(|node| node.id == *id);
+            node.map_or_else(|| "removed before".to_owned(), |node| node.address.clone())
+        };
+        let leave = leave.iter().map(|id| (*id, address(id)));
+        Self {
+            join: join.iter().map(|spec| spec.member().fingerprint).collect(),
+            leave: leave.collect(),
+            printed: BTreeSet::new(),
+        }
+    }
+
+    /// Prints each step as soon as it is complete. Returns the last status.
+    async fn watch(mut self, node: &AdminClient) -> Result<Status, ExitError> {
+        let mut last_step = Instant::now();
+        // The last status, if this node leaves and no longer votes.
+        let mut left = None;
+        loop {
+            let status = match (node.status().await, left.take()) {
+                (Ok(status), _) => status,
+                (Err(_stopped), Some(last)) => return Ok(last),
+                (Err(error), None) => return Err(error),
+            };
+            for line in self.steps(&status) {
+                if self.printed.insert(line.clone()) {
+                    output::line(&line);
+                    last_step = Instant::now();
+                }
+            }
+            if self.is_complete(&status) {
+                return Ok(status);
+            }
+            if last_step.elapsed() > STEP_TIMEOUT {
+                return Err(ExitError::failed(self.waits_for(&status)));
+            }
+            let own = status.nodes.iter().find(|node| status.me == Some(node.id));
+            if own.is_some_and(|own| self.leave.contains_key(&own.id) && !own.votes) {
+                left = Some(status);
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Returns the new nodes that the node knows already.
+    fn joining<'a>(&self, status: &'a Status) -> Vec<&'a NodeReport> {
+        let nodes = status.nodes.iter();
+        nodes
+            .filter(|node| self.join.contains(&node.fingerprint))
+            .collect()
+    }
+
+    fn is_complete(&self, status: &Status) -> bool {
+        let mut joined = self.joining(status);
+        joined.retain(|node| node.status == NodeStatus::Voter && reported_keys(status, node));
+        let mut nodes = status.nodes.iter();
+        joined.len() == self.join.len() && !nodes.any(|node| self.leave.contains_key(&node.id))
+    }
+
+    /// Returns a line for each completed step.
+    fn steps(&self, status: &Status) -> Vec<String> {
+        let mut lines = Vec::new();
+        for node in self.joining(status) {
+            let id = node.id;
+            lines.push(format!("node {id} ({}) was added", node.address));
+            if node.status != NodeStatus::Voter {
+                continue;
+            }
+            lines.push(format!("node {id} has a copy of the log, and votes"));
+            if reported_keys(status, node) {
+                let keys = node.can_sign.len();
+                let usable = node.can_sign.values().filter(|can_sign| **can_sign).count();
+                lines.push(format!("node {id} can sign with {usable} of {keys} keys"));
+            }
+        }
+        for (id, address) in &self.leave {
+            if !status.nodes.iter().any(|node| node.id == *id) {
+                lines.push(format!(
+                    "node {id} ({address}) was removed permanently; if it comes back, its disk is \
+                     refused"
+                ));
+            }
+        }
+        lines
+    }
+
+    /// Says what the change waits for.
+    fn waits_for(&self, status: &Status) -> String {
+        let joining = self.joining(status);
+        let silent = joining.iter().find(|node| !responds(status, node));
+        if let Some(next) = silent.and_then(|node| status.joins_nobody(node)) {
+            return next;
+        }
+        if let Some(node) = silent {
+            let reason = node.error.as_deref().unwrap_or("no connection yet");
+            return format!(
+                "node {} does not respond at {} ({reason}); the cluster continues automatically when it \
+                 does. If it never will, replace it: `quorate cluster replace {} MEMBER`",
+                node.id, node.address, node.id
+            );
+        }
+        let can_sign = |node: &NodeReport, key| node.can_sign.get(key) == Some(&true);
+        let (leaving, staying): (Vec<_>, Vec<_>) = status
+            .nodes
+            .iter()
+            .partition(|node| node.status == NodeStatus::Leaving);
+        for node in leaving {
+            let mut keys = node.can_sign.keys().filter(|key| can_sign(node, key));
+            if let Some(key) = keys.find(|key| !staying.iter().any(|node| can_sign(node, key))) {
+                return format!(
+                    "only node {} has the secret key of {key}; import it on the new node, or run `quorate \
+                     key disable {key}`. Then the cluster continues automatically",
+                    node.id
+                );
+            }
+        }
+        "the change is not complete yet; the cluster continues automatically. See the log of the \
+         leader, and `quorate cluster status`"
+            .to_owned()
+    }
+}

@@ -1,0 +1,63 @@
+//! `quorate cluster forget`: stops the search for nodes of a lost cluster that cannot return.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use hex::FromHex as _;
+use node::cluster::OldNode;
+use node::exit::ExitError;
+use raft_store::command::OperatorCommand;
+use raft_store::lost_cluster::{LostCluster, LostNode, Orders};
+use raft_store::member::Member;
+
+use crate::commands::{output, with_node};
+
+pub(super) fn run(file: &Path, address: &str, yes: bool) -> Result<(), ExitError> {
+    with_node(file, async |node| {
+        let old_nodes = node.status().await?.old_nodes;
+        let (gone, others): (Vec<_>, Vec<_>) = old_nodes
+            .into_iter()
+            .partition(|node| node.address == address);
+        if gone.is_empty() {
+            let others: Vec<_> = others.into_iter().map(|node| node.address).collect();
+            let what = match others.is_empty() {
+                true => "no node of a lost cluster is missing".to_owned(),
+                false => format!(
+                    "no node of a lost cluster was at {address}; these are missing: {}",
+                    others.join(", ")
+                ),
+            };
+            return Err(ExitError::failed(what));
+        }
+        if let Some(reason) = gone.iter().find_map(|node| node.runs.as_ref()) {
+            return Err(ExitError::failed(format!(
+                "the node at {address} runs ({reason}); switch it off and erase its disk first"
+            )));
+        }
+        let question = format!(
+            "If the node that was at {address} ever starts again, it signs too, and you get slashed. Is \
+             its disk destroyed or erased, or does it have a new node?"
+        );
+        output::confirm(&question, yes)?;
+        for old_node in gone {
+            node.propose(never_returns(old_node)?).await?;
+        }
+        output::line(&format!("the node at {address} is no longer looked for"));
+        Ok(())
+    })
+}
+
+fn never_returns(node: OldNode) -> Result<OperatorCommand, ExitError> {
+    let member = Member {
+        address: node.address,
+        fingerprint: node.fingerprint,
+    };
+    let stopped = true;
+    let nodes = BTreeMap::from([(node.id, LostNode { member, stopped })]);
+    let orders = Orders::new();
+    Ok(OperatorCommand::LostCluster {
+        id: <[u8; 16]>::from_hex(node.cluster_id).map_err(ExitError::failed)?,
+        add: Box::new(LostCluster { nodes, orders }),
+        signed: Vec::new(),
+    })
+}

@@ -1,0 +1,217 @@
+//! `quorate cluster recover`: lets a new cluster sign with the keys of one that lost its majority.
+
+use std::path::{Path, PathBuf};
+
+use node::admin::{AdminClient, EXPORT_FORMAT, Status, WatermarkExport, duration};
+use node::config::Config;
+use node::exit::ExitError;
+use node::input;
+use node::octez_node::OctezNode;
+use node::peers::tls_transport;
+use raft_store::command::{Enrollment, OperatorCommand};
+use raft_store::member::Member;
+use raft_store::replica::system_clock;
+use raft_store::state::Chains;
+use tezos::{ChainId, Level};
+
+use crate::commands::args::chain_and_first_level;
+use crate::commands::key::signer_files::SignerFile;
+use crate::commands::{output, with_node};
+use crate::migrate;
+use crate::recovery::{FirstLevels, MARGIN, OldCluster};
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Args {
+    /// Backups, and exports of the disks that survived
+    #[arg(long, required = true, num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
+    watermarks: Vec<PathBuf>,
+    /// RPC address of an octez-node, for the current level. It must be on Mainnet, or on the chain
+    /// before the URL. May be repeated. Default: `octez_node` of the configuration
+    #[arg(long, value_name = "[CHAIN=]URL")]
+    head: Vec<OctezNode>,
+    /// The first level to sign on a chain, instead of asking an octez-node. May be repeated
+    #[arg(long, value_name = "CHAIN=LEVEL", value_parser = chain_and_first_level)]
+    first_level: Vec<(ChainId, Level)>,
+    /// The number of levels to leave out above the highest known one
+    #[arg(long, value_name = "LEVELS", default_value_t = MARGIN)]
+    margin: u32,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Args {
+    pub(super) fn run(mut self, file: &Path) -> Result<(), ExitError> {
+        let old = read(&self.watermarks)?;
+        if self.head.is_empty() && self.first_level.is_empty() {
+            self.head.extend(Config::load(file)?.octez_node);
+        }
+        with_node(file, |node| self.recover(node, old))
+    }
+
+    async fn recover(self, node: AdminClient, old: OldCluster) -> Result<(), ExitError> {
+        check_new(&node.status().await?, &old)?;
+        check_off(&old).await?;
+        for key in old.keys.values().filter(|key| !key.policy.enabled) {
+            let hash = key.public_key_hash;
+            output::note(&format!("{hash} was disabled, and is not enrolled"));
+        }
+        for enrollment in self.enrollments(&old).await? {
+            output::line(&describe(&enrollment));
+        }
+        output::line(&format!(
+            "the newest backup is {} old; keys that were disabled since then are enabled again",
+            duration(system_clock()().as_secs().saturating_sub(old.at_s))
+        ));
+        let nodes: Vec<String> = old
+            .voters
+            .iter()
+            .map(|(id, node)| name(*id, node))
+            .collect();
+        let question = format!(
+            "If a node of the old cluster ({}) is running, it signs too, and you get slashed. Are all of \
+             them switched off?",
+            nodes.join(", ")
+        );
+        output::confirm(&question, self.yes)?;
+        // First, so that the nodes look for the old ones before they sign.
+        for (id, add) in old.lost.clone() {
+            let add = Box::new(add);
+            let signed = Vec::new(); // the first levels leave them out
+            let command = OperatorCommand::LostCluster { id, add, signed };
+            node.propose(command).await?;
+        }
+        // The old nodes may have signed until now.
+        let reports = node.keys().await?;
+        for mut enrollment in self.enrollments(&old).await? {
+            let hash = enrollment.public_key.hash();
+            if let Some(enrolled) = reports.enrolled(hash) {
+                if enrolled.enabled {
+                    old.check_above(hash, &enrolled.chains)?;
+                    output::line(&format!(
+                        "{hash} is already enrolled, and keeps its first level"
+                    ));
+                    continue;
+                }
+                enrollment.generation = enrolled.generation;
+            }
+            let line = describe(&enrollment);
+            let command = OperatorCommand::Enroll(Box::new(enrollment));
+            node.propose(command).await?;
+            output::line(&format!("enrolled: {line}"));
+        }
+        show_old_nodes(&node.status().await?);
+        Ok(())
+    }
+
+    async fn enrollments(&self, old: &OldCluster) -> Result<Vec<Enrollment>, ExitError> {
+        let mut heads = Vec::new();
+        for node in &self.head {
+            // The text names the option of `quorate key enroll`.
+            let head = node.head().await.map_err(|error| {
+                let what = error.what.replace("`--chain ", "`--first-level ");
+                ExitError::new(error.exit, what)
+            });
+            heads.push(head?);
+        }
+        old.enrollments(FirstLevels {
+            // Of two octez-nodes, one may be behind.
+            heads: migrate::highest(heads),
+            given: self.first_level.clone(),
+            margin: self.margin,
+        })
+    }
+}
+
+/// Reads backups.
+pub(in crate::commands) fn read(files: &[PathBuf]) -> Result<OldCluster, ExitError> {
+    let exports = files.iter().map(|file| {
+        let failed = |what: String| ExitError::failed(format!("{}: {what}", file.display()));
+        let SignerFile { name, text, .. } = SignerFile::read(file).map_err(ExitError::failed)?;
+        let export: WatermarkExport = serde_json::from_str(&text).map_err(|error| {
+            failed(match migrate::quorate::Backup::parse(&name, &text) {
+                Ok(_) => format!(
+                    "this backup of an earlier version does not say what the keys may sign; switch off all old nodes \
+                     permanently, then run `quorate key enroll KEY --role ROLE --watermarks quorate:{name} --head \
+                     http://127.0.0.1:8732` for each key"
+                ),
+                Err(_) => {
+                    let (line, column) = (error.line(), error.column());
+                    format!("not a backup of Quorate: wrong at line {line} column {column}")
+                }
+            })
+        })?;
+        if export.format != EXPORT_FORMAT {
+            let format = export.format;
+            let what = format!("it has format {format}; use the version that wrote it");
+            return Err(failed(what));
+        }
+        Ok(export)
+    });
+    OldCluster::new(exports.collect::<Result<_, _>>()?)
+}
+
+/// Checks that a node is in a new cluster.
+fn check_new(status: &Status, old: &OldCluster) -> Result<(), ExitError> {
+    match &status.cluster_id {
+        Some(id) if *id == old.id => Err(ExitError::failed(
+            "this node is still in the cluster of the backup; start its other nodes, or create a new \
+             cluster with new data directories",
+        )),
+        Some(_) => Ok(()),
+        None => Err(ExitError::failed(
+            "create a new cluster first, with `quorate cluster bootstrap`",
+        )),
+    }
+}
+
+/// Checks that no majority of the disks survived, and that no old node responds.
+async fn check_off(old: &OldCluster) -> Result<(), ExitError> {
+    let (disks, all) = (old.disks.len(), old.voters.len());
+    if disks.saturating_mul(2) > all {
+        return Err(ExitError::failed(format!(
+            "{disks} of {all} old disks are available, so nothing is lost; start these nodes, and \
+             replace the others with `quorate cluster replace`"
+        )));
+    }
+    for (id, node) in &old.voters {
+        if tls_transport::key_at(&node.address).await == Some(node.fingerprint) {
+            return Err(ExitError::failed(format!(
+                "{} of the old cluster is running; switch it off permanently, then try again",
+                name(*id, node)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Says which old nodes may still sign.
+fn show_old_nodes(status: &Status) {
+    if !status.old_nodes.is_empty() {
+        output::note(
+            "this cluster now looks for the old nodes, and stops each one permanently when it gets power \
+             again. Until then, `quorate cluster status` shows them:",
+        );
+    }
+    for old_node in &status.old_nodes {
+        output::note(&old_node.warning());
+    }
+}
+
+fn describe(enrollment: &Enrollment) -> String {
+    let hash = enrollment.public_key.hash();
+    match &enrollment.chains {
+        Chains::Any { first_level } => {
+            format!("{hash} signs on any chain from level {first_level}")
+        }
+        Chains::Listed(listed) => {
+            let chains = listed.iter();
+            let chains = chains.map(|(chain, level)| format!("on {chain} from level {level}"));
+            format!("{hash} signs {}", chains.collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+fn name(id: u64, node: &Member) -> String {
+    format!("node {id} at {}", node.address)
+}

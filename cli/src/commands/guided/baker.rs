@@ -1,0 +1,140 @@
+//! The questions for the octez-node and the baker, and what the chain says about another signer.
+
+use node::admin::{LEVEL_S, duration};
+use node::exit::ExitError;
+use node::octez_node::OctezNode;
+use node::octez_node::baker::BakerKey;
+use raft_store::state::KeyRole;
+use tezos::{ChainId, PublicKeyHash};
+
+use super::talk::{self, remark};
+use crate::commands::output::note;
+use crate::commands::wallets::Wallet;
+
+/// A baker, and the keys that the chain names for it.
+pub(super) struct Baker {
+    pub(super) address: PublicKeyHash,
+    pub(super) keys: Vec<BakerKey>,
+}
+
+/// Returns the octez-node of the option, or one that octez uses on this machine.
+pub(super) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>, ExitError> {
+    if let Some(given) = given {
+        let found = OctezNode::find(given).await;
+        return found
+            .map(Some)
+            .map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
+    }
+    let others = Wallet::all()
+        .into_iter()
+        .filter_map(|wallet| wallet.endpoint());
+    for address in ["127.0.0.1".to_owned()].into_iter().chain(others) {
+        if let Ok(node) = OctezNode::find(&address).await
+            && node.head().await.is_ok()
+        {
+            return Ok(Some(node));
+        }
+    }
+    Ok(None)
+}
+
+/// Shows the chain of an octez-node, and asks for one if none is known.
+pub(super) async fn chain(known: Option<OctezNode>) -> Result<OctezNode, ExitError> {
+    let show = async |node: OctezNode| {
+        remark(&match node.head().await? {
+            (ChainId::MAINNET, level) => format!("Mainnet, level {level}"),
+            (chain, level) => format!("Not Mainnet, but the test network {chain}, level {level}"),
+        });
+        Ok(node)
+    };
+    if let Some(node) = known {
+        note(&format!("Your octez-node is at {}.", node.name()));
+        return show(node).await;
+    }
+    let check = async |text: &str| show(OctezNode::find(text).await?).await;
+    talk::ask(
+        "Address of your octez-node",
+        None,
+        "--octez-node ADDRESS",
+        check,
+    )
+    .await
+}
+
+impl Baker {
+    /// Shows the keys of a baker, and asks for one if none is known.
+    pub(super) async fn ask(
+        chain: &OctezNode,
+        known: Option<PublicKeyHash>,
+        default: Option<PublicKeyHash>,
+    ) -> Result<Self, ExitError> {
+        let check = async |text: &str| {
+            let unknown =
+                || ExitError::failed("There is no baker with this address. Copy it again.");
+            let address = text.parse().map_err(|_wrong| unknown())?;
+            let keys = chain
+                .keys_of(address)
+                .await
+                .map_err(|error| match error.what {
+                    // That is how an octez-node says it.
+                    what if what.contains(": 500 ") || what.contains(": 404 ") => unknown(),
+                    what => ExitError::failed(what),
+                })?;
+            keys.iter().for_each(|key| remark(&describe(key)));
+            (!keys.is_empty())
+                .then_some(Self { address, keys })
+                .ok_or_else(unknown)
+        };
+        if let Some(address) = known {
+            note(&format!("Your baker is {address}."));
+            return check(&address.to_string()).await;
+        }
+        let default = default.or_else(|| Wallet::all().iter().find_map(Wallet::baker));
+        talk::ask(
+            "Address of your baker (tz...)",
+            default.map(|key| key.to_string()),
+            "--baker tz...",
+            check,
+        )
+        .await
+    }
+
+    pub(super) fn hashes(&self) -> Vec<PublicKeyHash> {
+        self.keys.iter().map(|key| key.hash).collect()
+    }
+}
+
+fn describe(key: &BakerKey) -> String {
+    let it = key.pending.map_or_else(
+        || "It".to_owned(),
+        |cycle| format!("From cycle {cycle} on, it"),
+    );
+    match key.role {
+        KeyRole::Baker => format!("{it} signs with this key itself."),
+        KeyRole::Consensus => format!("{it} signs with the consensus key {}.", key.hash),
+        KeyRole::Companion => format!("{it} also needs the companion key {}.", key.hash),
+    }
+}
+
+/// Says so if the chain has a signature of these keys from the last minute. No signature proves nothing, so the
+/// operator is asked in any case. With `yes`, nobody reads a remark, so blocks that cannot be read are an error.
+pub(super) async fn other_signer(
+    chain: &OctezNode,
+    keys: &[PublicKeyHash],
+    yes: bool,
+) -> Result<Option<String>, ExitError> {
+    let (_, head) = chain.head().await?;
+    let attested = chain.last_attested(keys).await.or_else(|error| {
+        remark(&format!("The chain cannot show another signer: {error}"));
+        let next =
+            "the key is not enrolled. Use another --octez-node, or a terminal without --yes.";
+        (!yes)
+            .then_some(None)
+            .ok_or_else(|| ExitError::failed(next))
+    });
+    Ok(attested?.map(|level| {
+        let levels = head.get().saturating_sub(level.get()).saturating_sub(1);
+        let age = duration(u64::from(levels).saturating_mul(LEVEL_S));
+        format!("Another signer uses this key now: its last signature is {age} old.")
+    }))
+}

@@ -1,0 +1,333 @@
+//! `quorate join`: creates the node of this machine, and introduces it to the one that has invited it.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::time::Duration;
+
+use node::admin::{Status, duration};
+use node::cluster::MemberSpec;
+use node::config::is_host_and_port;
+use node::exit::{Exit, ExitError};
+use node::invitation::{Code, Guest, Visit, Welcome, firewall, short};
+use node::octez_node::OctezNode;
+use node::peers::guests;
+use raft_store::replica::system_clock;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+use super::place::{self, PEERS_PORT, Place};
+use super::settings;
+use super::talk::{self, ADDING};
+use super::{old_node, secrets};
+use crate::commands::machine::Machine;
+use crate::commands::output::note;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const VISIT_TIMEOUT: Duration = Duration::from_secs(30);
+const CLOCK_DIFFERENCE_MAX_S: u64 = 10;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Join {
+    /// The machine that has printed the line
+    #[arg(value_name = "ADDRESS")]
+    host: String,
+    /// The code in the line
+    code: Vec<String>,
+    #[command(flatten)]
+    place: Place,
+    /// Change an existing node.toml, and put the old node of this machine aside, without a question
+    #[arg(long)]
+    yes: bool,
+}
+
+/// The way to the inviting node.
+struct Way {
+    /// The peer addresses of that node and of this one.
+    host: String,
+    own: String,
+    code: Code,
+}
+
+impl Join {
+    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
+        let code = self
+            .code
+            .concat()
+            .parse()
+            .map_err(|error| ExitError::new(Exit::Config, error))?;
+        let (host, address) = self.addresses().await?;
+        let mut status = machine.status().await.ok();
+        let is_member = match &status {
+            Some(status) => old_node::is_member_with(machine, status, &host).await?,
+            None => false,
+        };
+        let (own, listen, wish) = if machine.file.exists() {
+            if !is_member && settings::follow_address(machine, &self.place, self.yes).await? {
+                status = None;
+            }
+            let config = machine.config()?;
+            (
+                config.peers_address,
+                config.peers_listen,
+                self.place.name.clone().or(config.name),
+            )
+        } else {
+            place::check_address(address)?;
+            let listen = SocketAddr::new(address, PEERS_PORT);
+            (listen.to_string(), listen, self.place.wish())
+        };
+        let way = Way { host, own, code };
+        // The other node connects back. If this port is in use, the node of this machine answers.
+        let listener = TcpListener::bind(listen);
+        let welcome = way
+            .visit(Visit::Ask {
+                address: way.own.clone(),
+                name: wish,
+            })
+            .await;
+        drop(listener);
+        if let Some(status) = &status
+            && is_member
+            && welcome.is_err()
+        {
+            note(&format!(
+                "This machine is {} already. Nothing was changed.",
+                status.own_name()
+            ));
+            return Ok(());
+        }
+        let welcome = welcome?;
+        check_fits(&welcome, system_clock()().as_secs())?;
+        let member = status
+            .and_then(|status| status.member.parse::<MemberSpec>().ok())
+            .map(|own| own.member());
+        if let Some(own) = welcome
+            .guests
+            .iter()
+            .find(|guest| Some(&guest.member) == member.as_ref())
+        {
+            note(&format!(
+                "This machine is {} already. Nothing was changed.",
+                own.name
+            ));
+            return show_next(machine, &welcome).await;
+        }
+        self.create(machine, &way, &welcome, address).await?;
+        way.arrive(machine, welcome.name).await
+    }
+
+    /// Returns the peer address of the inviting node, and the address of this machine on the way to it.
+    async fn addresses(&self) -> Result<(String, IpAddr), ExitError> {
+        let host = match self.host.trim_matches(['[', ']']).parse() {
+            Ok(address) => SocketAddr::new(address, PEERS_PORT).to_string(),
+            Err(_) if is_host_and_port(&self.host) => self.host.clone(),
+            Err(_) => format!("{}:{PEERS_PORT}", self.host),
+        };
+        let own = lookup_host(host.clone())
+            .await
+            .ok()
+            .and_then(|mut all| all.find_map(place::address_towards));
+        let own = own.ok_or_else(|| {
+            ExitError::failed(format!(
+                "this machine finds no way to {}. Copy the line again, and check the network.",
+                self.host
+            ))
+        })?;
+        Ok((host, self.place.address.unwrap_or(own)))
+    }
+
+    async fn create(
+        &self,
+        machine: &Machine,
+        way: &Way,
+        welcome: &Welcome,
+        address: IpAddr,
+    ) -> Result<(), ExitError> {
+        if !machine.file.exists() {
+            let chain = octez_node(welcome, &way.host).await;
+            settings::write(
+                machine,
+                &welcome.name,
+                address,
+                chain.as_ref(),
+                welcome.baker,
+            )?;
+        }
+        old_node::give_up(machine, welcome, self.yes).await?;
+        let name = machine.config()?.name;
+        if name.map_or_else(|| self.place.name.is_some(), |name| name != welcome.name) {
+            note(&format!("This machine gets the name {}.", welcome.name));
+            settings::set(machine, "name", &welcome.name, self.yes).await?;
+        }
+        if let Some(old) = machine.create(&welcome.members).await? {
+            talk::put_aside(&old);
+        }
+        if welcome.has_hsm && !talk::is_script() {
+            note(&format!(
+                "{} signs with an HSM. Its PIN stays there.",
+                welcome.host
+            ));
+            if !secrets::connect_hsm(machine).await? {
+                note("This machine votes, but cannot sign with the keys in that HSM.");
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Way {
+    /// Takes a place for the node that runs now.
+    async fn arrive(&self, machine: &Machine, name: String) -> Result<(), ExitError> {
+        let own: MemberSpec = machine
+            .node()?
+            .status()
+            .await?
+            .member
+            .parse()
+            .map_err(ExitError::failed)?;
+        let guest = Guest {
+            name,
+            member: own.member(),
+        };
+        let welcome = self.visit(Visit::Arrive(guest.clone())).await?;
+        note(&format!(
+            "This machine is {}, and {} knows it.",
+            guest.describe(),
+            welcome.host
+        ));
+        show_next(machine, &welcome).await
+    }
+
+    async fn visit(&self, visit: Visit) -> Result<Welcome, ExitError> {
+        let silent = |error: io::Error| {
+            ExitError::failed(firewall(
+                "this machine",
+                &self.own,
+                &self.host,
+                &error.to_string(),
+            ))
+        };
+        let tcp = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.host)).await? };
+        let answer = timeout(
+            VISIT_TIMEOUT,
+            guests::visit(tcp.await.map_err(silent)?, &self.code, &visit),
+        )
+        .await;
+        let invalid = format!(
+            "this code is not valid any more. On {}, run `quorate invite`,\nand use the new line.",
+            short(&self.host)
+        );
+        answer
+            .map_err(|elapsed| silent(elapsed.into()))?
+            .unwrap_or(Err(invalid))
+            .map_err(ExitError::failed)
+    }
+}
+
+fn check_fits(welcome: &Welcome, now_s: u64) -> Result<(), ExitError> {
+    let (own, Welcome { host, version, .. }) = (env!("CARGO_PKG_VERSION"), welcome);
+    let what = match now_s.abs_diff(welcome.now_s) {
+        _ if own != version => format!("this is Quorate {own}. Install {version}, as on {host}."),
+        ..=CLOCK_DIFFERENCE_MAX_S => return Ok(()),
+        seconds => format!(
+            "the clocks here and on {host} differ by {}. On both, run: timedatectl set-ntp true",
+            duration(seconds)
+        ),
+    };
+    Err(ExitError::failed(what))
+}
+
+/// Returns the octez-node of the inviting machine. If it runs there, this one needs another address for it.
+async fn octez_node(welcome: &Welcome, host: &str) -> Option<OctezNode> {
+    let (setting, (host, _)) = (welcome.octez_node.as_ref()?, host.rsplit_once(':')?);
+    let Some(local) = ["//127.0.0.1", "//localhost", "//[::1]"]
+        .into_iter()
+        .find(|local| setting.contains(local))
+    else {
+        return setting.parse().ok();
+    };
+    for node in [
+        setting.parse(),
+        setting
+            .replace(local, &format!("//{host}"))
+            .parse::<OctezNode>(),
+    ]
+    .into_iter()
+    .flatten()
+    {
+        if node.head().await.is_ok() {
+            return Some(node);
+        }
+    }
+    note(&format!(
+        "The octez-node of {} answers only there. This node signs without it.",
+        welcome.host
+    ));
+    None
+}
+
+async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError> {
+    match (welcome.missing, welcome.is_confirmed) {
+        (1.., _) if welcome.members.len() == 1 => {
+            note("Now run the same line on the third machine.")
+        }
+        (1.., _) => note("Now run the same line on the next machine."),
+        (0, false) => note(&format!("Now answer the question on {}.", welcome.host)),
+        (0, true) => {
+            // The script continues with a cluster that is ready. A key in an HSM may never come.
+            let has_keys = |status: &Status| {
+                status
+                    .nodes
+                    .iter()
+                    .flat_map(|node| node.can_sign.values())
+                    .all(|can| *can)
+            };
+            let is_ready = |status: &Status| {
+                let all_vote = status.me.is_some()
+                    && status
+                        .nodes
+                        .iter()
+                        .all(|node| node.votes && node.status.stays());
+                all_vote
+                    && !status.settling
+                    && (welcome.has_hsm || has_keys(status) && status.may_fail > Some(0))
+            };
+            let status = machine.status_when(ADDING, is_ready).await?;
+            if !is_ready(&status) {
+                return Err(ExitError::failed(format!(
+                    "the cluster is not ready yet. On {}, run: quorate check",
+                    welcome.host
+                )));
+            }
+            machine.back_up();
+            note(&status.summary());
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_version_or_a_wrong_clock_is_refused() {
+        let mut welcome = Welcome {
+            host: "n1".to_owned(),
+            version: "9.0.0".to_owned(),
+            now_s: 100,
+            ..Welcome::default()
+        };
+        assert!(
+            check_fits(&welcome, 100)
+                .unwrap_err()
+                .what
+                .ends_with("Install 9.0.0, as on n1.")
+        );
+        welcome.version = env!("CARGO_PKG_VERSION").to_owned();
+        assert_eq!(
+            [89, 90, 110, 111].map(|now_s| check_fits(&welcome, now_s).is_ok()),
+            [false, true, true, false]
+        );
+    }
+}

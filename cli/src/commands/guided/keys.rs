@@ -1,0 +1,326 @@
+//! `quorate key add` and `quorate key send`, whose steps `quorate setup` shares.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use node::exit::ExitError;
+use node::invitation::short;
+use node::octez_node::OctezNode;
+use raft_store::member::Fingerprint;
+use raft_store::state::KeyRole;
+use tezos::{PublicKey, PublicKeyHash};
+use tokio::time::sleep;
+
+use super::baker::{self, Baker, other_signer};
+use super::secrets::Secrets;
+use super::talk::{self, and, number};
+use crate::commands::args::authorized_keys;
+use crate::commands::key::enroll::MARGIN;
+use crate::commands::machine::{Machine, run};
+use crate::commands::output::note;
+use crate::commands::wallets::Wallet;
+
+const IS_OFF: &str = "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Add {
+    /// RPC address of your octez-node, such as 10.0.0.10
+    #[arg(long, value_name = "ADDRESS")]
+    pub(super) octez_node: Option<String>,
+    /// Address of your baker. The chain says which keys it signs with
+    #[arg(long, value_name = "tz...")]
+    pub(super) baker: Option<PublicKeyHash>,
+    #[command(flatten)]
+    pub(super) secrets: Secrets,
+    /// A key that must sign your baker's requests. May be repeated. Default: those of octez-signer on this machine
+    #[arg(long, value_name = "PUBLIC_KEY")]
+    pub(super) authorized_key: Vec<PublicKey>,
+    /// Say yes: no other signer uses the key, and the other machines are yours
+    #[arg(long)]
+    pub(super) yes: bool,
+}
+
+impl Add {
+    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
+        let reports = machine.node()?.keys().await?;
+        let chain = self.chain(machine).await?;
+        let mut baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
+        baker
+            .keys
+            .retain(|key| reports.enrolled(key.hash).is_none());
+        self.secrets.store(machine, &mut baker).await?;
+        if baker.keys.is_empty() {
+            note("There is no key to add. `quorate key list` shows the enrolled ones.");
+            return send(machine, &[], self.yes).await;
+        }
+        if !self.is_free(&chain, &baker).await? {
+            self.wait_until_free("", &chain, &baker).await?;
+        }
+        self.enroll(machine, &chain, &baker).await?;
+        let sent = send(machine, &[], self.yes).await;
+        note("\nNow, as the user of your baker, before you restart it:\n");
+        let keys = baker.keys.iter().map(|key| (key.hash, None));
+        show_imports(keys);
+        sent
+    }
+
+    /// Returns the octez-node of the option or of `node.toml`, or finds one, or asks.
+    pub(super) async fn chain(&self, machine: &Machine) -> Result<OctezNode, ExitError> {
+        match (self.octez_node.as_deref(), machine.config()?.octez_node) {
+            (None, Some(node)) => Ok(node),
+            (given, _) => baker::chain(baker::find_chain(given).await?).await,
+        }
+    }
+
+    /// Returns whether the chain and the operator both say that no other signer uses the keys.
+    pub(super) async fn is_free(
+        &self,
+        chain: &OctezNode,
+        baker: &Baker,
+    ) -> Result<bool, ExitError> {
+        match other_signer(chain, &baker.hashes(), self.yes).await? {
+            None => talk::agrees(IS_OFF, self.yes).await,
+            Some(other) if self.yes || talk::is_script() => Err(not_enrolled(&other)),
+            Some(other) => {
+                talk::remark(&format!(
+                    "{other}\nIf that is Quorate on another machine, stop here: this machine needs the line\n\
+                     that `quorate setup` shows there. If it is your old signer, leave it on."
+                ));
+                Ok(false)
+            }
+        }
+    }
+
+    pub(super) async fn wait_until_free(
+        &self,
+        ready: &str,
+        chain: &OctezNode,
+        baker: &Baker,
+    ) -> Result<(), ExitError> {
+        note(&format!(
+            "\n{ready}Now stop your baker, then the old signer for good:\n    systemctl disable --now octez-signer\n\
+             Waiting until the chain shows no signature for a minute..."
+        ));
+        while other_signer(chain, &baker.hashes(), self.yes)
+            .await?
+            .is_some()
+        {
+            sleep(Duration::from_secs(2)).await;
+        }
+        talk::require(
+            IS_OFF,
+            self.yes,
+            "the key is not enrolled. When the old signer is off, run the same command again.",
+        )
+        .await
+    }
+
+    /// Enrolls the keys with one first level. The active consensus key follows the companions, so it shows that they are there.
+    pub(super) async fn enroll(
+        &self,
+        machine: &Machine,
+        chain: &OctezNode,
+        baker: &Baker,
+    ) -> Result<(), ExitError> {
+        let authorized = self.authorized(machine, baker).await?;
+        // A question may have been open for long.
+        if let Some(other) = other_signer(chain, &baker.hashes(), self.yes).await? {
+            return Err(not_enrolled(&other));
+        }
+        let (id, head) = chain.head().await?;
+        let first = head.get().saturating_add(MARGIN);
+        let mut keys = baker.keys.clone();
+        keys.sort_by_key(|key| key.role != KeyRole::Companion);
+        for key in keys {
+            let policy = match key.role {
+                KeyRole::Baker => "--role baker --operation failing_noop",
+                KeyRole::Consensus => "--role consensus --operation failing_noop",
+                KeyRole::Companion => "--role companion",
+            };
+            let words = format!(
+                "key enroll {} {policy} --chain {id}={first} --generation 0 --yes",
+                key.hash
+            );
+            run(machine.quorate(&words).args(
+                authorized
+                    .iter()
+                    .map(|key| format!("--authorized-key={key}")),
+            ))?;
+        }
+        show_first_level(machine, chain, &baker.hashes()).await
+    }
+
+    /// Returns the keys that must sign requests. A new key is as closed as it was, or as the other keys here are.
+    async fn authorized(
+        &self,
+        machine: &Machine,
+        baker: &Baker,
+    ) -> Result<Vec<PublicKey>, ExitError> {
+        let mut keys = self.authorized_key.clone();
+        if keys.is_empty() {
+            let wallets = Wallet::all().into_iter().filter(|wallet| {
+                baker
+                    .keys
+                    .iter()
+                    .any(|key| wallet.name_of(key.hash).is_some())
+            });
+            let old = wallets.filter_map(|wallet| {
+                authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
+            });
+            let policies = machine
+                .node()?
+                .keys()
+                .await?
+                .keys
+                .into_iter()
+                .filter_map(|key| key.enrolled);
+            keys.extend(
+                old.flatten()
+                    .chain(policies.flat_map(|policy| policy.authorized_keys)),
+            );
+            keys.sort_by_key(PublicKey::hash);
+            keys.dedup();
+        }
+        if !keys.is_empty() {
+            note(&format!(
+                "Only {} may ask for signatures.",
+                and(keys.iter().map(PublicKey::hash))
+            ));
+        }
+        Ok(keys)
+    }
+}
+
+fn not_enrolled(other: &str) -> ExitError {
+    ExitError::failed(format!(
+        "the key is not enrolled.\n{other}\nIf that is Quorate on another machine, run `quorate invite` there. Otherwise\n\
+         stop it for good, wait a minute, and run the same command again."
+    ))
+}
+
+/// Returns the enabled keys, and their roles.
+pub(super) async fn enabled(
+    machine: &Machine,
+) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>), ExitError> {
+    let keys = machine
+        .node()?
+        .watermarks()
+        .await?
+        .keys
+        .into_iter()
+        .filter(|key| key.policy.enabled);
+    Ok(keys
+        .map(|key| (key.public_key_hash, key.policy.role))
+        .unzip())
+}
+
+/// Returns the first level of these keys and the minutes until then, unless the chain is there.
+pub(super) async fn first_level(
+    machine: &Machine,
+    chain: &OctezNode,
+    keys: &[PublicKeyHash],
+) -> Option<(u32, u32)> {
+    let ((id, head), reports) = (
+        chain.head().await.ok()?,
+        machine.node().ok()?.keys().await.ok()?,
+    );
+    let first = keys
+        .iter()
+        .filter_map(|key| reports.enrolled(*key)?.chains.first_level(id))
+        .max()?
+        .get();
+    Some((first, first.checked_sub(head.get())?.saturating_add(5) / 10))
+}
+
+/// Says when keys that were just enrolled begin to sign, and backs up their policies.
+pub(super) async fn show_first_level(
+    machine: &Machine,
+    chain: &OctezNode,
+    keys: &[PublicKeyHash],
+) -> Result<(), ExitError> {
+    if let Some((first, minutes)) = first_level(machine, chain, keys).await {
+        note(&format!(
+            "This machine signs from level {first}, in about {minutes} minutes."
+        ));
+    }
+    machine.back_up();
+    machine.status().await.map(drop)
+}
+
+/// Prints the commands that give a wallet the addresses of keys. One without a usual name is called by its hash.
+pub(super) fn show_imports(keys: impl IntoIterator<Item = (PublicKeyHash, Option<&'static str>)>) {
+    for (key, usual) in keys {
+        let is_plain = |name: &String| {
+            name.chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+        };
+        let known = Wallet::all()
+            .iter()
+            .find_map(|wallet| wallet.name_of(key))
+            .filter(is_plain);
+        let name = known
+            .or_else(|| usual.map(str::to_owned))
+            .unwrap_or_else(|| format!("key-{:.8}", key.to_string()));
+        note(&format!(
+            "    octez-client import secret key {name} \\\n      http://127.0.0.1:6732/{key} --force"
+        ));
+    }
+}
+
+/// Gives the other nodes the enabled keys that they lack. Asks first, unless the operator has `confirmed` these nodes.
+pub(in crate::commands) async fn send(
+    machine: &Machine,
+    confirmed: &[Fingerprint],
+    yes: bool,
+) -> Result<(), ExitError> {
+    let (node, status, (keys, _)) = (
+        machine.node()?,
+        machine.status().await?,
+        enabled(machine).await?,
+    );
+    let mut failures = Vec::new();
+    let (mut lacking, mut wanted) = (Vec::new(), BTreeSet::new());
+    for report in node.key_status(&keys).await? {
+        let Some(other) = status.nodes.iter().find(|node| node.id == report.node) else {
+            continue;
+        };
+        let missing = report.keys.iter().filter(|key| key.error.is_some());
+        wanted.extend(missing.clone().map(|key| key.key));
+        match missing.count() > 0 {
+            _ if report.error.is_some() => failures.push(format!(
+                "{} does not answer. When it does, run `quorate key send`.",
+                other.name
+            )),
+            true if status.me == Some(other.id) => failures.push(
+                "this node lacks a key. Run `quorate key send` on one that has it.".to_owned(),
+            ),
+            true => lacking.push(other),
+            false => {}
+        }
+    }
+    let keys = Vec::from_iter(wanted);
+    let nodes: Vec<_> = lacking.iter().map(|node| node.fingerprint).collect();
+    if !nodes.iter().all(|node| confirmed.contains(node)) {
+        let names = and(lacking
+            .iter()
+            .map(|node| format!("{} at {}", node.name, short(&node.address))));
+        let question = format!(
+            "\nSend the secret {} of {}\nto {names}?",
+            number(keys.len(), "key", "keys"),
+            and(&keys)
+        );
+        talk::require(
+            &question,
+            yes,
+            "nothing was sent. `quorate key send` asks again.",
+        )
+        .await?;
+    }
+    if !nodes.is_empty() {
+        failures.extend(node.send_keys(&nodes, &keys).await?);
+    }
+    failures
+        .is_empty()
+        .then_some(())
+        .ok_or_else(|| ExitError::failed(failures.join("\n")))
+}

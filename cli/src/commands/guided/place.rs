@@ -1,0 +1,168 @@
+//! Finds the name and the address of this machine.
+
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::process::Command;
+
+use node::config::node_name;
+use node::exit::{Exit, ExitError};
+use node::octez_node::OctezNode;
+
+use super::talk;
+use crate::commands::machine::run;
+
+pub(super) const PEERS_PORT: u16 = 7101;
+
+/// The ports for other nodes, for the baker and for the browser.
+pub(super) const PORTS: [u16; 3] = [PEERS_PORT, 6732, 7201];
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Place {
+    /// IP address of this machine, in the private network of your nodes and your baker
+    #[arg(long, value_name = "IP", value_parser = own_address)]
+    pub(super) address: Option<IpAddr>,
+    /// Name of this node. Default: the host name, or n1, n2 and so on
+    #[arg(long, value_parser = node_name)]
+    pub(super) name: Option<String>,
+}
+
+impl Place {
+    /// Returns the name that this machine would like to have.
+    pub(super) fn wish(&self) -> Option<String> {
+        let system = rustix::system::uname();
+        let host = system.nodename().to_string_lossy();
+        let host = node_name(host.split('.').next().unwrap_or_default()).ok();
+        let says_nothing = ["debian", "localhost", "raspberrypi", "ubuntu"];
+        self.name
+            .clone()
+            .or_else(|| host.filter(|host| !says_nothing.contains(&host.as_str())))
+    }
+
+    /// Returns the address, if there is no doubt: the only private one, or the one on the way to the octez-node.
+    pub(super) fn found(&self, octez_node: Option<&OctezNode>) -> Option<IpAddr> {
+        let all = private_addresses();
+        let on_the_way = || {
+            let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
+            let to = url
+                .socket_addrs(|| None)
+                .ok()?
+                .into_iter()
+                .find(|to| is_private(to.ip()))?;
+            address_towards(to).filter(|address| all.contains(address))
+        };
+        self.address
+            .or_else(|| all.first().copied().filter(|_| all.len() == 1))
+            .or_else(on_the_way)
+    }
+
+    pub(super) async fn address(
+        &self,
+        octez_node: Option<&OctezNode>,
+    ) -> Result<IpAddr, ExitError> {
+        match (self.found(octez_node), private_addresses()) {
+            (Some(address), _) => Ok(address),
+            (None, all) if all.is_empty() => Err(public()),
+            (None, all) => {
+                let question = format!(
+                    "This machine has {}. Which one can the others reach?\nAddress",
+                    talk::and(all)
+                );
+                talk::ask(&question, None, "--address IP", async |text| {
+                    own_address(text)
+                })
+                .await
+            }
+        }
+    }
+}
+
+fn own_address(text: &str) -> Result<IpAddr, ExitError> {
+    let address = text.trim_matches(['[', ']']).parse().ok();
+    let own = address.filter(|address: &IpAddr| is_own(*address) && !address.is_unspecified());
+    own.ok_or_else(|| {
+        ExitError::failed("this is no IP address of this machine; `hostname -I` lists them")
+    })
+}
+
+pub(super) fn is_own(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// Returns the address that this machine uses to reach another one. Nothing is sent.
+pub(super) fn address_towards(other: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(if other.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    })
+    .ok()?;
+    socket
+        .connect(other)
+        .and_then(|()| socket.local_addr())
+        .ok()
+        .map(|own| own.ip())
+}
+
+fn private_addresses() -> Vec<IpAddr> {
+    let all = run(Command::new("hostname").arg("-I")).unwrap_or_default();
+    let all = all
+        .split_whitespace()
+        .filter_map(|address| address.parse().ok());
+    all.filter(|address| is_private(*address)).collect()
+}
+
+/// Returns whether the internet has no route to an address. Tailscale uses 100.64.0.0/10.
+pub(super) fn is_private(address: IpAddr) -> bool {
+    match address {
+        _ if address.is_loopback() => true,
+        IpAddr::V4(v4) => {
+            v4.is_private()
+                || v4.is_link_local()
+                || v4.is_documentation()
+                || matches!(v4.octets(), [100, 64..128, ..] | [198, 18..20, ..])
+        }
+        IpAddr::V6(v6) => v6.is_unique_local(),
+    }
+}
+
+pub(super) fn public() -> ExitError {
+    let what = "on a public address, everybody could ask this node for signatures.\n\
+        Connect your machines and your baker in a private network, such as WireGuard,\n\
+        and use its addresses. For HTTPS instead, see /usr/share/doc/quorate/by-hand.md.";
+    ExitError::new(Exit::Config, what)
+}
+
+/// Checks that a new node may listen on this address.
+pub(super) fn check_address(address: IpAddr) -> Result<(), ExitError> {
+    if !is_private(address) {
+        return Err(public());
+    }
+    let mut ports = PORTS.into_iter();
+    ports.find(|port| TcpListener::bind((address, *port)).is_err()).map_or(Ok(()), |port| {
+        Err(ExitError::failed(format!(
+            "another program uses port {port} of {address}; `ss -ltp` shows which.\nStop it, or let it listen only on 127.0.0.1. Nothing was changed."
+        )))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn plain_http_is_never_opened_to_the_internet() {
+        for address in [
+            "8.8.8.8",
+            "172.32.0.1",
+            "100.128.0.1",
+            "2a01:4f8::1",
+            "0.0.0.0",
+            "::",
+        ] {
+            assert_eq!(
+                super::check_address(address.parse().unwrap()),
+                Err(super::public())
+            );
+        }
+        for address in ["10.0.0.1", "192.168.1.2", "100.101.1.1", "fd00::1"] {
+            assert!(super::is_private(address.parse().unwrap()));
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The part of `quorate setup` that continues after most nodes are lost.
+//!
+//! The disk of the last node is exported before it is put aside. While that export is in its directory, the recovery
+//! is not complete.
+
+use std::fs;
+use std::path::PathBuf;
+
+use node::admin::Status;
+use node::exit::ExitError;
+use node::octez_node::OctezNode;
+use node::peers::tls_transport::key_at;
+use raft_store::disk;
+
+use super::baker::other_signer;
+use super::keys::{self, Add};
+use super::talk::{self, and};
+use crate::commands::machine::{Machine, run};
+use crate::commands::output::note;
+
+const DIR: &str = "recovering";
+
+const UNCHANGED: &str = "nothing was changed.";
+
+/// Asks whether the other nodes are lost, then replaces this one by a node that is in no cluster.
+pub(super) async fn leave(
+    machine: &Machine,
+    add: &Add,
+    status: &Status,
+) -> Result<OctezNode, ExitError> {
+    let silent = status.nodes.iter().filter(|node| node.role == "unknown");
+    note(&format!(
+        "{} do not answer, so nothing is signed.\nIf they can come back, start them. Nothing is lost, and this machine continues.",
+        and(silent.map(|node| node.describe()))
+    ));
+    if add.yes || talk::is_script() {
+        return Err(ExitError::failed(
+            "only a person can say that they are lost. Run `quorate setup` in a terminal, without --yes.",
+        ));
+    }
+    let (chain, (keys, _)) = (add.chain(machine).await?, keys::enabled(machine).await?);
+    let check_lost = async || {
+        for node in status
+            .nodes
+            .iter()
+            .filter(|node| status.me != Some(node.id))
+        {
+            if key_at(&node.address).await == Some(node.fingerprint) {
+                return Err(ExitError::failed(format!(
+                    "{} runs, so {UNCHANGED} See `quorate check` there.",
+                    node.describe()
+                )));
+            }
+        }
+        check_silent(&chain, &keys, false).await
+    };
+    check_lost().await?;
+    talk::require(
+        "\nAre the others lost for good? This machine can then sign alone.",
+        false,
+        UNCHANGED,
+    )
+    .await?;
+    ask_off("them", false).await?;
+    check_lost().await?;
+    close(machine)?;
+    machine.stop().await?;
+    disk::create_dir(&machine.beside(DIR)).map_err(ExitError::io)?;
+    let data_dir = machine.config()?.data_dir;
+    run(machine
+        .quorate("watermarks export --out")
+        .arg(machine.beside(DIR))
+        .arg("--data-dir")
+        .arg(data_dir))?;
+    machine.create(&[]).await?;
+    Ok(chain)
+}
+
+pub(super) async fn ask_off(nodes: &str, yes: bool) -> Result<(), ExitError> {
+    let question = format!(
+        "\nIf one of {nodes} ever starts again with its old disk, you get slashed.\nAre they off, and will you delete their disks?"
+    );
+    talk::require(&question, yes, UNCHANGED).await
+}
+
+/// Refuses while the chain has new signatures of the keys: the old nodes may only be out of reach.
+pub(super) async fn check_silent(
+    chain: &OctezNode,
+    keys: &[tezos::PublicKeyHash],
+    yes: bool,
+) -> Result<(), ExitError> {
+    other_signer(chain, keys, yes).await?.map_or(Ok(()), |other| {
+        Err(ExitError::failed(format!("{UNCHANGED}\n{other}\nThe old nodes may still sign. Check the network, or try again in a minute.")))
+    })
+}
+
+/// Returns the export of a recovery that is not complete.
+pub(super) fn exports(machine: &Machine) -> Vec<PathBuf> {
+    let files = fs::read_dir(machine.beside(DIR))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|file| file.path());
+    files
+        .filter(|file| {
+            file.extension()
+                .is_some_and(|extension| extension == "json")
+        })
+        .collect()
+}
+
+/// Enrolls the keys of the export and of these backups.
+pub(super) async fn enroll(
+    machine: &Machine,
+    chain: &OctezNode,
+    backups: &[PathBuf],
+) -> Result<(), ExitError> {
+    let (config, exports) = (machine.config()?, exports(machine));
+    // That of node.toml is the default. It may have a password, which is no argument.
+    let head =
+        (config.octez_node.as_ref() != Some(chain)).then(|| format!("--head={}", chain.setting()));
+    run(machine
+        .quorate("cluster recover --yes --watermarks")
+        .args(&exports)
+        .args(backups)
+        .args(head))?;
+    let old_nodes = machine.node()?.status().await?.old_nodes;
+    if !exports.is_empty()
+        && old_nodes
+            .iter()
+            .any(|old| old.address == config.peers_address)
+    {
+        run(machine
+            .quorate("cluster forget --yes")
+            .arg(&config.peers_address))?;
+    }
+    close(machine)?;
+    note("");
+    keys::show_first_level(machine, chain, &keys::enabled(machine).await?.0).await
+}
+
+/// Puts the export aside.
+pub(super) fn close(machine: &Machine) -> Result<(), ExitError> {
+    match machine.beside(DIR) {
+        dir if dir.exists() => disk::rename(&dir, &disk::free_path(&machine.beside("recovered-")))
+            .map_err(ExitError::io),
+        _ => Ok(()),
+    }
+}

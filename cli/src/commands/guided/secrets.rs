@@ -1,0 +1,213 @@
+//! Gets the secret keys of a baker into this node: from files, from the terminal, or by a connection to an HSM.
+
+use std::path::{Path, PathBuf};
+
+use node::exit::ExitError;
+use node::input::{self, WRITTEN_BYTES_MAX};
+use node::keys::delivery::tokens;
+use raft_store::disk;
+use tezos::{PublicKeyHash, SecretKey};
+use toml::Value;
+use zeroize::Zeroizing;
+
+use super::baker::Baker;
+use super::settings;
+use super::talk::{self, remark};
+use crate::commands::key::secret_input::{self, SecretInput};
+use crate::commands::machine::{Machine, run_with};
+use crate::commands::output;
+use crate::commands::wallets::Wallet;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Secrets {
+    /// File with a secret key, such as octez's `secret_keys`. May be repeated
+    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+    pub(super) secret_key_file: Vec<PathBuf>,
+    /// File with the password of an `encrypted:` key, or with several in lines
+    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+    password_file: Option<PathBuf>,
+}
+
+impl Secrets {
+    /// Stores the keys that this node lacks. One that is not active yet may be left out, and then leaves `baker`.
+    pub(super) async fn store(
+        &self,
+        machine: &Machine,
+        baker: &mut Baker,
+    ) -> Result<(), ExitError> {
+        let texts = self.secret_key_file.iter().map(|path| {
+            let path = if path.is_dir() {
+                &path.join("secret_keys")
+            } else {
+                path
+            };
+            input::file(path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)
+        });
+        let texts: Vec<_> = texts.collect::<Result<_, _>>()?;
+        let is_only = baker.hashes() == [baker.address];
+        for key in baker.keys.clone() {
+            let hash = key.hash;
+            if is_loaded(machine, hash).await? {
+                continue;
+            }
+            let found = texts
+                .iter()
+                .map(|text| self.find(text, None, hash))
+                .reduce(Result::or);
+            let later = format!("{hash} is not active yet. Add it now?");
+            match found {
+                Some(Ok(secret)) => import(machine, &secret)?,
+                _ if key.pending.is_some()
+                    && (talk::is_script() || !talk::agrees(&later, false).await?) =>
+                {
+                    remark(&format!("Before {hash} is active, run `quorate key add`."));
+                    baker.keys.retain(|other| other.hash != hash);
+                }
+                Some(Err(error)) => {
+                    return Err(ExitError::new(
+                        error.exit,
+                        format!("--secret-key-file: {error}"),
+                    ));
+                }
+                None if talk::is_script() => return Err(talk::missing("--secret-key-file FILE")),
+                None if is_only => self.ask(machine, hash, "Its secret key").await?,
+                None => {
+                    self.ask(machine, hash, &format!("The secret key of {hash}"))
+                        .await?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn find(
+        &self,
+        text: &str,
+        name: Option<&str>,
+        key: PublicKeyHash,
+    ) -> Result<SecretKey, ExitError> {
+        SecretInput::find(text, name, key, self.password_file.as_deref())
+    }
+
+    async fn ask(
+        &self,
+        machine: &Machine,
+        key: PublicKeyHash,
+        what: &str,
+    ) -> Result<(), ExitError> {
+        for wallet in Wallet::all() {
+            if let (Some(name), Some(text)) = (wallet.name_of(key), wallet.text("secret_keys"))
+                && secret_input::has(&text, &name)
+                && talk::agrees(
+                    &format!("{what} is in {}. Use it?", wallet.0.display()),
+                    false,
+                )
+                .await?
+            {
+                match self.find(&text, Some(&name), key) {
+                    Ok(secret) => return import(machine, &secret),
+                    Err(error) => remark(&error.what),
+                }
+            }
+        }
+        loop {
+            let text =
+                secret_input::pasted(&format!("{what} (paste it; nothing is shown): "), true)
+                    .map_err(ExitError::io)?;
+            if text.trim().is_empty() {
+                if !connect_hsm(machine).await? {
+                    continue;
+                }
+                if is_loaded(machine, key).await? {
+                    remark("The HSM has the right key.");
+                    return Ok(());
+                }
+                remark(
+                    "The HSM does not have this key. keys.md says how to import or seal it.\nA pasted key goes into a key file.",
+                );
+                continue;
+            }
+            match self.find(&text, None, key) {
+                Ok(secret) => return import(machine, &secret),
+                Err(error) if error.what.ends_with(&format!("{key}.")) => remark(&format!(
+                    "{error} Paste that one.\nIf that is not your baker, press Ctrl-C, and add --baker tz... to the command."
+                )),
+                Err(error) => remark(&error.what),
+            }
+        }
+    }
+}
+
+async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool, ExitError> {
+    let loaded = machine.node()?.reload(false).await?;
+    Ok(loaded.keys.iter().any(|loaded| loaded.hash() == key))
+}
+
+fn import(machine: &Machine, secret: &SecretKey) -> Result<(), ExitError> {
+    remark("This is the right one.");
+    // A secret key has no plain text here. The empty password is always tried.
+    let text = Zeroizing::new(secret.encrypt(b"").map_err(ExitError::io)?.to_string());
+    run_with(&mut machine.quorate("key import"), text.as_bytes()).map(drop)
+}
+
+/// Asks for the HSM of this machine, and adds it to `node.toml` if the node can log in. Returns whether it has one now.
+pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
+    let config = machine.config()?;
+    while tokens(&machine.config()?).next().is_none() {
+        let module = output::ask("PKCS#11 library of your HSM (or Enter for none): ")?;
+        if module.is_empty() {
+            return Ok(false);
+        }
+        let Some(module) = input::argument(&module)
+            .ok()
+            .filter(|path| path.is_absolute() && path.is_file())
+        else {
+            remark("There is no such file. Type its whole path.");
+            continue;
+        };
+        let token = output::ask("Label of its token: ")?;
+        let pin = rpassword::prompt_password("Its PIN (nothing is shown; Enter for none): ");
+        let pin = Zeroizing::new(pin.map_err(ExitError::io)?);
+        let quoted = |path: &Path| Value::String(path.display().to_string());
+        let mut table = format!(
+            "\n[[keystore]]\nbackend = \"pkcs11\"\nmodule = {}\ntoken = {}\n",
+            quoted(&module),
+            Value::String(token)
+        );
+        let pin_file = disk::free_path(&machine.beside("pin-"));
+        if !pin.is_empty() {
+            settings::write_secret(&pin_file, pin.as_bytes(), &config.data_dir)?;
+            table = format!("{table}pin_file = {}\n", quoted(&pin_file));
+        }
+        if let Err(error) = try_keystore(machine, &table).await {
+            disk::remove(&pin_file).map_err(ExitError::io)?;
+            remark(&match error.what.contains("correct the PIN") {
+                true => "The HSM rejects the PIN. After a few wrong ones, it locks; see keys.md."
+                    .to_owned(),
+                false => format!(
+                    "{error}\nIf the library needs a device, a directory or a variable, see keys.md."
+                ),
+            });
+        }
+    }
+    Ok(true)
+}
+
+async fn try_keystore(machine: &Machine, table: &str) -> Result<(), ExitError> {
+    let restart = async || {
+        machine.stop().await?;
+        machine.start().await?;
+        let errors = machine.node()?.reload(false).await?.errors;
+        errors
+            .is_empty()
+            .then_some(())
+            .ok_or_else(|| ExitError::failed(errors.join("\n")))
+    };
+    let old = settings::edit(machine, |text| format!("{text}{table}"))?;
+    let tried = restart().await;
+    if tried.is_err() {
+        settings::edit(machine, |_| old.to_string())?;
+        restart().await?;
+    }
+    tried
+}

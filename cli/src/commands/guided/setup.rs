@@ -1,0 +1,395 @@
+//! `quorate setup`: from a new machine to a cluster of three, and on from wherever that was interrupted.
+
+use std::path::PathBuf;
+
+use node::exit::{Exit, ExitError};
+use node::invitation::short;
+use node::octez_node::OctezNode;
+use node::{input, load_balancers};
+use raft_store::state::KeyRole;
+
+use super::baker::{self, Baker};
+use super::changes;
+use super::invite::{self, Invite};
+use super::keys::{self, Add};
+use super::place::{self, Place};
+use super::recover;
+use super::settings;
+use super::talk::{self, and};
+use crate::commands::cluster::recover::read as read_backups;
+use crate::commands::machine::{Machine, NEVER_RETURNS, run, systemctl};
+use crate::commands::output::note;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Setup {
+    #[command(flatten)]
+    add: Add,
+    #[command(flatten)]
+    place: Place,
+    /// Create only the cluster: for new keys, or to move a key with its watermarks later
+    #[arg(long, conflicts_with_all = ["secret_key_file", "backup", "authorized_key"])]
+    no_key: bool,
+    /// Continue from backups of the watermarks, after all nodes are lost
+    #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
+    backup: Vec<PathBuf>,
+}
+
+/// The answers about the baker.
+type Answers = (OctezNode, Baker);
+
+impl Setup {
+    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
+        if !self.backup.is_empty() {
+            read_backups(&self.backup)?;
+        }
+        let was_used = machine.has_node() || settings::is_ours(machine);
+        let (answers, has_moved) = match machine.file.exists() {
+            false => (self.configure(machine).await?, false),
+            true => (None, self.reconfigure(machine).await?),
+        };
+        self.start(machine, was_used).await?;
+        if let Some(used) = machine.node()?.invitation().await?
+            && used.is_used()
+            && used.finished.is_none()
+        {
+            note("Waiting until the new nodes are added...");
+            // The next steps say what is still missing.
+            invite::wait_until_added(machine, &used.code).await.ok();
+        }
+        let status = machine.status().await?;
+        if has_moved {
+            invite::show_summary(machine).await?;
+            invite::show_update(machine, short(&machine.config()?.peers_address))?;
+            if status.nodes.len() > 1 {
+                return Ok(());
+            }
+        }
+        if status.me.is_none() {
+            bootstrap(machine).await?;
+        } else if !status.bootstrap_on.is_empty() {
+            return Err(ExitError::failed(status.summary()));
+        } else if status.may_fail.is_none() && status.nodes.len() > 1 {
+            let chain = recover::leave(machine, &self.add, &status).await?;
+            bootstrap(machine).await?;
+            recover::enroll(machine, &chain, &self.backup).await?;
+        } else if status.nodes.len() > 1 {
+            recover::close(machine)?; // the others came back in time
+        }
+        let waiting = self.begin_to_sign(machine, answers).await?;
+        self.grow(machine, waiting).await
+    }
+
+    /// Asks the first questions, and writes `node.toml`.
+    async fn configure(&self, machine: &Machine) -> Result<Option<Answers>, ExitError> {
+        let Self {
+            add, place, no_key, ..
+        } = self;
+        let found = baker::find_chain(add.octez_node.as_deref()).await?;
+        let options = [
+            (place.found(found.as_ref()).is_some(), "--address IP"),
+            (found.is_some(), "--octez-node ADDRESS"),
+            (*no_key || add.baker.is_some(), "--baker tz..."),
+            (
+                *no_key || !add.secrets.secret_key_file.is_empty(),
+                "--secret-key-file FILE",
+            ),
+            (add.yes, "--yes"),
+        ];
+        let missing: Vec<_> = options
+            .iter()
+            .filter(|(given, _)| !given)
+            .map(|(_, option)| *option)
+            .collect();
+        if talk::is_script() && !missing.is_empty() {
+            return Err(talk::missing(&missing.join(" ")));
+        }
+        note(
+            "This is the first of three machines that sign for your baker. On the other two,\n\
+             run the line that appears here at the end, not this command.\n",
+        );
+        let (name, address) = (
+            place.wish().unwrap_or_else(|| "n1".to_owned()),
+            place.address(found.as_ref()).await?,
+        );
+        place::check_address(address)?;
+        note(&format!("This machine is {name} at {address}."));
+        let chain = baker::chain(found).await?;
+        let baker = match *no_key && add.baker.is_none() {
+            true => None,
+            false => Some(Baker::ask(&chain, add.baker, None).await?),
+        };
+        settings::write(
+            machine,
+            &name,
+            address,
+            Some(&chain),
+            baker.as_ref().map(|baker| baker.address),
+        )?;
+        Ok(baker.map(|baker| (chain, baker)))
+    }
+
+    /// Writes the options that differ from `node.toml` into it. Returns whether the address has changed.
+    async fn reconfigure(&self, machine: &Machine) -> Result<bool, ExitError> {
+        let (config, add) = (machine.config()?, &self.add);
+        let chain = match add.octez_node.as_deref() {
+            None => None,
+            given => baker::find_chain(given).await?,
+        };
+        let status = machine.status().await.ok();
+        if let Some(baker) = add.baker.filter(|baker| Some(*baker) != config.baker) {
+            let chain = chain.as_ref().or(config.octez_node.as_ref());
+            changes::check_baker(machine, chain, baker).await?;
+        }
+        let text = |baker: Option<tezos::PublicKeyHash>| baker.map(|baker| baker.to_string());
+        let setting = |node: Option<OctezNode>| node.as_ref().map(OctezNode::setting);
+        for (field, new, old) in [
+            ("name", self.place.name.clone(), config.name),
+            ("octez_node", setting(chain), setting(config.octez_node)),
+            ("baker", text(add.baker), text(config.baker)),
+        ] {
+            if let Some(new) = new.filter(|new| Some(new) != old.as_ref()) {
+                if let Some(status) = &status {
+                    changes::check_restart(status, field, &new, add.yes).await?;
+                }
+                settings::set(machine, field, &new, add.yes).await?;
+                if machine.node()?.status().await.is_ok() {
+                    machine.stop().await?;
+                    machine.start().await.ok(); // its address may be gone; the next steps tell
+                }
+            }
+        }
+        settings::follow_address(machine, &self.place, add.yes).await
+    }
+
+    /// Starts the node, or creates one. A new cluster beside the old one would sign twice, so `--yes` is not enough for
+    /// a machine that has been in one.
+    async fn start(&self, machine: &Machine, was_used: bool) -> Result<(), ExitError> {
+        if was_used {
+            let Some(why_not) = self.start_old(machine).await? else {
+                return Ok(());
+            };
+            note(&why_not);
+            let next = "nothing was changed. To add this machine to your cluster, run `quorate invite`\n\
+                        on a node that works. If all are lost, run in a terminal: quorate setup --backup FILE";
+            if talk::is_script() {
+                return Err(ExitError::failed(next));
+            }
+            let question = "Is that cluster gone for good? This machine then begins a new one.";
+            talk::require(question, false, next).await?;
+        }
+        if let Some(old) = machine.create(&[]).await? {
+            talk::put_aside(&old);
+        }
+        Ok(())
+    }
+
+    /// Starts the node that this machine has had. Returns why it cannot be used, if so.
+    async fn start_old(&self, machine: &Machine) -> Result<Option<String>, ExitError> {
+        let why_not = |text: &str| Ok(Some(text.to_owned()));
+        if !machine.has_node() {
+            return why_not("This machine was set up for a cluster, but its data is missing.");
+        }
+        if machine.node()?.status().await.is_err() {
+            if !self.backup.is_empty() {
+                return why_not("This machine has a node of a cluster, which is off.");
+            }
+            if machine.is_service() && systemctl("is-enabled quorate").is_err() {
+                let question = "This node is switched off. If its cluster was recovered on other machines,\nboth sign, and you get slashed. Start it?";
+                talk::require(question, self.add.yes, "the node stays off.").await?;
+            }
+        }
+        let start = async || {
+            machine.start().await?;
+            machine.status().await
+        };
+        let status = match start().await {
+            // The others may just have told it that it was removed. The next start says so.
+            Err(error) if error.exit == Exit::Failed => start().await,
+            started => started,
+        };
+        match status {
+            Ok(status) if status.joining => {
+                why_not("This machine has run `quorate join`, and waits to be added.")
+            }
+            Err(error) if NEVER_RETURNS.contains(&error.exit) => why_not(&format!(
+                "The old node of this machine cannot start: {error}"
+            )),
+            other => other.map(|_| None),
+        }
+    }
+
+    /// Stores and enrolls the keys, unless that is done. Returns the answers if an old signer must stop first.
+    async fn begin_to_sign(
+        &self,
+        machine: &Machine,
+        answers: Option<Answers>,
+    ) -> Result<Option<Answers>, ExitError> {
+        let (add, reports, exports) = (
+            &self.add,
+            machine.node()?.keys().await?,
+            recover::exports(machine),
+        );
+        let backups = [exports.as_slice(), &self.backup].concat();
+        let old = (!backups.is_empty())
+            .then(|| read_backups(&backups))
+            .transpose()?;
+        let old_keys = old
+            .iter()
+            .flat_map(|old| old.keys.values())
+            .filter(|key| key.policy.enabled);
+        let lost: Vec<_> = old_keys
+            .map(|key| key.public_key_hash)
+            .filter(|key| reports.enrolled(*key).is_none())
+            .collect();
+        let mut policies = reports.keys.iter().filter_map(|key| key.enrolled.as_ref());
+        let lacks = |key| {
+            policies
+                .clone()
+                .any(|policy| !policy.authorized_keys.contains(key))
+        };
+        if let Some(key) = add.authorized_key.iter().find(|key| lacks(key)) {
+            let what = format!(
+                "your keys are enrolled already. For each, run: quorate key edit KEY --authorized-key {key}"
+            );
+            return Err(ExitError::failed(what));
+        }
+        let is_done = old.is_some() || policies.any(|policy| policy.role != KeyRole::Companion);
+        if self.no_key || lost.is_empty() && is_done {
+            return recover::close(machine).map(|()| None);
+        }
+        let (chain, mut baker) = match answers {
+            Some(answers) => answers,
+            None => {
+                let chain = add.chain(machine).await?;
+                let baker = Baker::ask(&chain, machine.config()?.baker, None).await?;
+                (chain, baker)
+            }
+        };
+        baker
+            .keys
+            .retain(|key| reports.enrolled(key.hash).is_none());
+        add.secrets.store(machine, &mut baker).await?;
+        if !lost.is_empty() {
+            recover::ask_off("the old nodes", add.yes).await?;
+            recover::check_silent(&chain, &lost, add.yes).await?;
+            recover::enroll(machine, &chain, &self.backup).await?;
+            for key in baker.hashes().iter().filter(|key| !lost.contains(key)) {
+                note(&format!(
+                    "The backup lacks {key}. Run `quorate key add` now."
+                ));
+            }
+        } else if add.is_free(&chain, &baker).await? {
+            add.enroll(machine, &chain, &baker).await?;
+        } else {
+            return Ok(Some((chain, baker)));
+        }
+        Ok(None)
+    }
+
+    /// Adds two machines to a single one, and gives them the keys.
+    async fn grow(&self, machine: &Machine, waiting: Option<Answers>) -> Result<(), ExitError> {
+        let yes = self.add.yes;
+        let mut used = None;
+        if machine.status().await?.nodes.len() == 1 {
+            // What the operator must type to continue.
+            let mut command = vec!["setup".to_owned()];
+            command.extend(self.no_key.then(|| "--no-key".to_owned()));
+            command.extend(
+                self.add
+                    .authorized_key
+                    .iter()
+                    .map(|key| format!("--authorized-key {key}")),
+            );
+            let invite = Invite {
+                yes,
+                ..Invite::default()
+            };
+            used = invite.invite(machine, &command.join(" ")).await?;
+            if used.is_none() {
+                return show_baker(machine, "When both have joined,").await;
+            }
+        }
+        let status = machine.status().await?;
+        let others: Vec<_> = status
+            .nodes
+            .iter()
+            .filter(|node| status.me != Some(node.id))
+            .collect();
+        if let Some(silent) = others.iter().find(|node| node.role == "unknown") {
+            return Err(ExitError::failed(format!(
+                "{} does not answer. Start it, or replace it with: quorate invite",
+                silent.describe()
+            )));
+        }
+        let (guests, failures) = used
+            .map(|used| (used.guests, used.finished.unwrap_or_default()))
+            .unwrap_or_default();
+        if others.is_empty() {
+            return Err(ExitError::failed(failures.join("\n")));
+        }
+        // A yes in this run is also for the keys that wait for the old signer.
+        let confirmed: Vec<_> = guests
+            .iter()
+            .map(|guest| guest.member.fingerprint)
+            .filter(|_| waiting.is_some())
+            .collect();
+        if let Some((chain, baker)) = waiting {
+            let ready = format!("{} are ready. ", and(others.iter().map(|node| &node.name)));
+            self.add.wait_until_free(&ready, &chain, &baker).await?;
+            self.add.enroll(machine, &chain, &baker).await?;
+        }
+        let sent = match failures.is_empty() {
+            true => keys::send(machine, &confirmed, yes).await,
+            false => Err(ExitError::failed(failures.join("\n"))),
+        };
+        if sent.is_ok() {
+            show_ready(machine, if others.len() == 2 { "three" } else { "five" }).await?;
+        }
+        show_baker(machine, "Now").await.and(sent)
+    }
+}
+
+async fn bootstrap(machine: &Machine) -> Result<(), ExitError> {
+    let member = machine.node()?.status().await?.member;
+    run(machine.quorate("cluster bootstrap --single").arg(member)).map(drop)
+}
+
+async fn show_ready(machine: &Machine, count: &str) -> Result<(), ExitError> {
+    let (keys, _) = keys::enabled(machine).await?;
+    let first = match machine.config()?.octez_node {
+        Some(chain) => keys::first_level(machine, &chain, &keys).await,
+        None => None,
+    };
+    let from = first
+        .map(|(level, _)| format!(", and sign from level {level}"))
+        .unwrap_or_default();
+    note(&format!("\nAll {count} machines are ready{from}."));
+    invite::show_summary(machine).await
+}
+
+async fn show_baker(machine: &Machine, when: &str) -> Result<(), ExitError> {
+    let (config, (keys, roles)) = (machine.config()?, keys::enabled(machine).await?);
+    if config.signer.tls.is_some() {
+        note(&format!(
+            "\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."
+        ));
+        return Ok(());
+    }
+    let update = load_balancers::update(&config).join("\n    ");
+    note(&format!(
+        "\n{when} connect your baker. On its machine, as root:\n\n    apt-get install -y haproxy\n    {update}\n"
+    ));
+    if !keys.is_empty() {
+        note("and as the user of your baker, before you start it:\n");
+    }
+    let names = roles.iter().map(|role| {
+        let name = match role {
+            KeyRole::Baker => "baker",
+            KeyRole::Consensus => "consensus",
+            KeyRole::Companion => "companion",
+        };
+        (roles.iter().filter(|other| *other == role).count() == 1).then_some(name)
+    });
+    keys::show_imports(keys.into_iter().zip(names));
+    Ok(())
+}

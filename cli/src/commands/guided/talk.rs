@@ -1,0 +1,103 @@
+//! Asks one question at a time, on standard error.
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use node::exit::{Exit, ExitError};
+use node::input;
+
+use crate::commands::output::{self, note};
+
+/// Returns whether nobody can answer a question.
+pub(super) fn is_script() -> bool {
+    !io::stdin().is_terminal()
+}
+
+/// Returns the error for a script that lacks these options.
+pub(super) fn missing(options: &str) -> ExitError {
+    ExitError::new(
+        Exit::Config,
+        format!("there is no terminal for questions. Add: {options}"),
+    )
+}
+
+/// Prints a remark about an answer.
+pub(super) fn remark(text: &str) {
+    text.lines().for_each(|line| note(&format!("  {line}")));
+}
+
+/// Asks until `check` accepts the answer. A script needs `option` instead.
+pub(super) async fn ask<T>(
+    question: &str,
+    default: Option<String>,
+    option: &str,
+    check: impl AsyncFn(&str) -> Result<T, ExitError>,
+) -> Result<T, ExitError> {
+    if is_script() {
+        return Err(missing(option));
+    }
+    let shown = default
+        .as_ref()
+        .map(|text| format!(" [{text}]"))
+        .unwrap_or_default();
+    loop {
+        let typed =
+            Some(output::ask(&format!("{question}{shown}: "))?).filter(|text| !text.is_empty());
+        if let Some(answer) = typed.as_ref().or(default.as_ref()) {
+            if let Err(error) = input::check_not_secret(answer) {
+                remark(&error);
+                continue;
+            }
+            match check(answer).await {
+                Ok(value) => return Ok(value),
+                Err(error) => remark(&error.what),
+            }
+        }
+    }
+}
+
+/// Asks for yes or no, unless `--yes` has answered.
+pub(super) async fn agrees(question: &str, yes: bool) -> Result<bool, ExitError> {
+    if !yes && is_script() {
+        note(question);
+    }
+    let read = async |answer: &str| match answer.to_lowercase().as_str() {
+        "yes" | "y" => Ok(true),
+        "no" | "n" => Ok(false),
+        _ => Err(ExitError::failed("Type yes or no.")),
+    };
+    Ok(yes || ask(&format!("{question} (yes/no)"), None, "--yes", read).await?)
+}
+
+/// The same, but a no ends the command with this sentence.
+pub(super) async fn require(question: &str, yes: bool, otherwise: &str) -> Result<(), ExitError> {
+    agrees(question, yes)
+        .await?
+        .then_some(())
+        .ok_or_else(|| ExitError::failed(otherwise))
+}
+
+/// Joins names with "and".
+pub(super) fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
+    names
+        .into_iter()
+        .map(|name| name.to_string())
+        .collect::<Vec<_>>()
+        .join(" and ")
+}
+
+/// Chooses the words for one, or for several.
+pub(super) const fn number<'a>(count: usize, one: &'a str, several: &'a str) -> &'a str {
+    if count == 1 { one } else { several }
+}
+
+/// How long new nodes may take to become members and get their keys.
+pub(super) const ADDING: Duration = Duration::from_secs(120);
+
+/// Says where the data of an earlier node is.
+pub(super) fn put_aside(dir: &std::path::Path) {
+    note(&format!(
+        "The old node of this machine can never return. Its data is now in\n{}.",
+        dir.display()
+    ));
+}

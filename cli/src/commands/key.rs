@@ -1,0 +1,144 @@
+//! `quorate key`: secret keys of this node, and what the cluster may sign with them.
+
+pub(super) mod apply;
+pub(super) mod change;
+pub(super) mod check;
+mod copy;
+pub(super) mod enroll;
+mod imported;
+mod keystore;
+mod list;
+pub(super) mod old_signer;
+mod seal;
+mod secret;
+pub(super) mod secret_input;
+mod secret_text;
+pub(super) mod signer_files;
+mod silence;
+mod token;
+
+use std::path::Path;
+
+use clap::Subcommand;
+use node::admin::ReloadResponse;
+use node::run::harden;
+use tezos::PublicKeyHash;
+
+use super::args::Json;
+use super::guided::{invite, keys};
+use super::machine::Machine;
+use super::{ExitError, output, with_node};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Ask for the keys of a baker, store them on all nodes, and enroll them
+    Add(keys::Add),
+    /// Give the other nodes the secret keys that they lack
+    Send {
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Create a secret key on this node
+    Generate(secret::Generate),
+    /// Import a secret key from octez-signer, from a file or standard input
+    Import(secret::Import),
+    /// Store a secret key on disk, encrypted by this node's HSM
+    Seal(seal::Seal),
+    /// Copy a key from one node's HSM to another
+    #[command(subcommand)]
+    Copy(copy::Copy),
+    /// Reload key files and reconnect to HSMs
+    Reload,
+    /// Check that every node can sign with every enrolled key
+    #[command(alias = "compare")]
+    Check(Json),
+    /// List keys with their policies and high watermarks
+    List(Json),
+    /// Let the cluster sign with a key, and set what it may sign
+    #[command(alias = "enrol")]
+    Enroll(enroll::Args),
+    /// Change what a key may sign
+    Edit(change::Edit),
+    /// Stop signing with a key on all nodes
+    Disable(change::KeyArgs),
+    /// Sign with a disabled key again, after 30 levels in which no other signer was seen
+    Enable(change::Enable),
+    /// Change the enrolled keys to match a file. Shows the changes and asks first
+    Apply(apply::Args),
+    /// An earlier name of `quorate watermarks raise`
+    #[command(hide = true)]
+    Raise(change::Raise),
+    /// Print the proof of possession of a tz4 key
+    ProvePossession {
+        /// The key, tz4...
+        key: PublicKeyHash,
+    },
+}
+
+impl Command {
+    /// Opens the files that only the user who typed the command may be able to read.
+    ///
+    /// # Errors
+    /// Returns an error if one cannot be opened.
+    pub(super) fn open_files(&mut self) -> Result<(), ExitError> {
+        if let Self::Import(args) = self {
+            args.secret.open()?;
+        }
+        if let Self::Seal(args) = self {
+            args.secret.open()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        // Some of these commands have a secret key or a PIN in memory.
+        harden()?;
+        match self {
+            Self::Add(args) => Machine::with(file, async |machine| args.run(machine).await),
+            Self::Send { yes } => Machine::with(file, async |machine| {
+                keys::send(machine, &[], yes).await?;
+                invite::show_summary(machine).await
+            }),
+            Self::Generate(args) => args.run(file),
+            Self::Import(args) => args.run(file),
+            Self::Seal(args) => args.run(file),
+            Self::Copy(command) => command.run(file),
+            Self::Check(args) => check::run(file, args.json),
+            Self::Reload => {
+                let loaded = with_node(file, async |node| node.reload(true).await)?;
+                report_reload(&loaded)
+            }
+            Self::Enroll(args) => args.run(file),
+            Self::Edit(args) => args.run(file),
+            Self::Disable(args) => args.disable(file),
+            Self::Enable(args) => args.run(file),
+            Self::Apply(args) => args.run(file),
+            Self::Raise(args) => args.run(file),
+            Self::List(args) => list::run(file, args.json),
+            Self::ProvePossession { key } => {
+                let proof = with_node(file, async |node| node.prove(key).await)?;
+                output::line(&proof.to_string());
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Prints the result of a reload.
+///
+/// # Errors
+/// Returns an error if a configured keystore or key cannot be used.
+fn report_reload(loaded: &ReloadResponse) -> Result<(), ExitError> {
+    output::line(&format!("keys loaded: {}", loaded.keys.len()));
+    for warning in &loaded.warnings {
+        output::note(&format!("warning: {warning}"));
+    }
+    match loaded.errors.as_slice() {
+        [] => Ok(()),
+        errors => Err(ExitError::failed(format!(
+            "{}\nfix this, then run `quorate key reload` again",
+            errors.join("\n")
+        ))),
+    }
+}

@@ -1,0 +1,132 @@
+//! `quorate key apply`: changes the enrolled keys to match a file.
+
+use std::path::{Path, PathBuf};
+
+use node::admin::{AdminClient, KeyReports, check_no_token_has, key_set_to_deterministic};
+use node::exit::{Exit, ExitError};
+use node::input::{self, WRITTEN_BYTES_MAX};
+use tezos::PublicKey;
+
+use super::super::{output, with_node};
+use super::silence::Silence;
+use super::{check, old_signer};
+use crate::keys_file::plan::{self, Step};
+use crate::keys_file::{self, DeclaredKey, warnings};
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Args {
+    /// File with a `[[key]]` for each key: public_key, enabled, role, chains or any_chain_from,
+    /// kinds, operations, ballots, authorized_keys, signatures
+    #[arg(value_parser = crate::path_argument::parser())]
+    file: PathBuf,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Args {
+    pub(in crate::commands) fn run(self, config: &Path) -> Result<(), ExitError> {
+        let file = self.file.display();
+        let invalid = |what: String| ExitError::new(Exit::Config, what);
+        let text = input::file(&self.file, WRITTEN_BYTES_MAX).map_err(invalid)?;
+        let wanted =
+            keys_file::parse(&text).map_err(|errors| invalid(format!("{file}: {errors}")))?;
+        with_node(config, |node| apply(config, node, wanted, self.yes))
+    }
+}
+
+async fn apply(
+    config: &Path,
+    node: AdminClient,
+    mut wanted: Vec<DeclaredKey>,
+    yes: bool,
+) -> Result<(), ExitError> {
+    let now = node.keys().await?;
+    let notes = keep_silent((config, &node), &now, &mut wanted).await?;
+    notes.iter().for_each(|note| output::note(note));
+    let declared = |key: &PublicKey| {
+        wanted
+            .iter()
+            .any(|declared| declared.enrollment.public_key == *key)
+    };
+    for report in now.keys.iter().filter(|report| report.enrolled.is_some()) {
+        if !declared(&report.public_key) {
+            let key = report.public_key_hash;
+            output::line(&format!("{key} is not in the file and stays unchanged"));
+        }
+    }
+    let steps = plan::plan(&now, &wanted);
+    if steps.is_empty() {
+        output::line("nothing to change");
+        return Ok(());
+    }
+    check_plan(&node, &now, &steps).await?;
+    let enabled = steps.iter().filter_map(Step::enables);
+    old_signer::check_off(&[], &enabled.collect::<Vec<_>>(), &now).await?;
+    for line in steps.iter().flat_map(|step| &step.description) {
+        output::line(line);
+    }
+    let warnings = warnings::of(&now, steps.iter().map(|step| &step.command));
+    output::confirm_despite(&warnings, "Apply these changes?", yes)?;
+    // The question may have been open for longer than the silent levels take.
+    if !yes {
+        keep_silent((config, &node), &now, &mut wanted).await?;
+    }
+    for step in plan::plan(&now, &wanted) {
+        // Stops at the first refusal, because the later steps assume that this one has worked.
+        node.propose(step.command).await?;
+        if let Some(title) = step.description.first() {
+            output::line(&format!("done: {title}"));
+        }
+    }
+    let enabled = wanted.iter().filter(|declared| declared.enabled);
+    let enabled = enabled.map(|declared| declared.enrollment.public_key.hash());
+    check::print_missing(&node, &enabled.collect::<Vec<_>>()).await;
+    Ok(())
+}
+
+/// Raises first levels as `quorate key enable` does, so that a file neither skips nor ends the silent levels.
+/// Returns what to tell the operator.
+async fn keep_silent(
+    (config, node): (&Path, &AdminClient),
+    now: &KeyReports,
+    wanted: &mut [DeclaredKey],
+) -> Result<Vec<String>, ExitError> {
+    let changed = wanted.iter_mut().filter_map(|declared| {
+        let key = declared.enrollment.public_key.hash();
+        let (enrolled, chains) = (now.enrolled(key)?, &mut declared.enrollment.chains);
+        let enables = declared.enabled && !enrolled.enabled;
+        (enables || enrolled.chains != *chains).then_some((key, enables, enrolled, chains))
+    });
+    let (changed, mut notes): (Vec<_>, _) = (changed.collect(), Vec::new());
+    if !changed.is_empty() {
+        let silence = Silence::find(config, node, None).await?;
+        for (key, enables, enrolled, chains) in changed {
+            match enables {
+                true => notes.push(silence.begin(key, enrolled, chains)?),
+                false => notes.extend(silence.keep(key, enrolled, chains)),
+            }
+        }
+    }
+    Ok(notes)
+}
+
+/// Refuses a plan that the cluster would refuse in the middle.
+pub(super) async fn check_plan(
+    node: &AdminClient,
+    now: &KeyReports,
+    steps: &[Step],
+) -> Result<(), ExitError> {
+    let refused = |what: String| ExitError::failed(format!("{what}\nnothing was changed"));
+    plan::check(now, steps).map_err(refused)?;
+    let keys = steps
+        .iter()
+        .filter_map(|step| key_set_to_deterministic(&step.command));
+    let keys: Vec<_> = keys.collect();
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let statuses = node.key_status(&keys).await?;
+    keys.into_iter()
+        .try_for_each(|key| check_no_token_has(key, &statuses).map_err(refused))
+}

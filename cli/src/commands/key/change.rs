@@ -1,0 +1,290 @@
+//! `quorate key edit`, `disable` and `enable`, and `quorate watermarks raise`.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use node::admin::{KeyPolicyReport, KeyReports};
+use node::cluster::{OutstandingGrants, OutstandingReason};
+use node::exit::{Exit, ExitError};
+use node::octez_node::OctezNode;
+use raft_store::command::{Edit as KeyEdit, OperatorCommand};
+use raft_store::replica::Committed;
+use raft_store::state::Chains;
+use serde::Serialize;
+use tezos::{ChainId, Kind, Level, PublicKeyHash};
+
+use super::super::args::Policy;
+use super::super::{output, with_node};
+use super::silence::Silence;
+use super::{check, old_signer};
+use crate::keys_file::{describe, warnings};
+
+#[derive(Clone, Debug, clap::Args)]
+pub(in crate::commands) struct KeyArgs {
+    /// The key, tz1... to tz4...
+    key: PublicKeyHash,
+    /// Fail if the key has changed since generation N
+    #[arg(long, value_name = "N")]
+    generation: Option<u64>,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Edit {
+    #[command(flatten)]
+    args: KeyArgs,
+    #[command(flatten)]
+    policy: Policy,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Enable {
+    #[command(flatten)]
+    args: KeyArgs,
+    /// RPC address of an octez-node, for the current level. Default: `octez_node` of the configuration
+    #[arg(long, value_name = "[CHAIN=]URL")]
+    head: Option<OctezNode>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Raise {
+    #[command(flatten)]
+    args: KeyArgs,
+    /// The chain, NetX...
+    #[arg(long)]
+    chain: ChainId,
+    /// The new level of the high watermark
+    #[arg(long)]
+    level: Level,
+    /// Only for this kind: block, preattestation or attestation
+    #[arg(long)]
+    kind: Option<Kind>,
+}
+
+impl Edit {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let (args, edit) = (self.args, self.policy.edit());
+        let key = args.key;
+        if edit == KeyEdit::default() {
+            let what = "nothing to change; see `quorate key edit --help` for the options";
+            return Err(ExitError::new(Exit::Config, what));
+        }
+        let question = format!("Apply these changes to {key}?");
+        args.run(file, &question, |enrolled, generation| {
+            for line in describe::edit(enrolled, &edit) {
+                output::note(&line);
+            }
+            warn_of_losses(enrolled, &edit);
+            OperatorCommand::Edit {
+                key,
+                generation,
+                edit: Box::new(edit),
+            }
+        })
+    }
+}
+
+/// Says what a new policy takes away.
+pub(super) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
+    let lost = lost(enrolled, edit).join(" ");
+    if !lost.is_empty() {
+        output::note(&format!(
+            "WARNING: this takes away `{lost}`, because it replaces whole lists. To keep them, repeat them in the \
+             command"
+        ));
+    }
+}
+
+/// Returns what an edit removes from lists, as options.
+fn lost(enrolled: &KeyPolicyReport, edit: &KeyEdit) -> Vec<String> {
+    let mut chains = Vec::new();
+    if let (Chains::Listed(old), Some(new)) = (&enrolled.chains, &edit.chains) {
+        let lost = old
+            .iter()
+            .filter(|(chain, _)| new.first_level(**chain).is_none());
+        chains.extend(lost.map(|(chain, level)| format!("--chain {chain}={level}")));
+    }
+    [
+        chains,
+        removed("kind", &enrolled.kinds, edit.kinds.as_ref()),
+        removed("operation", &enrolled.operations, edit.operations.as_ref()),
+        removed("ballot", &enrolled.ballots, edit.ballots.as_ref()),
+        removed(
+            "authorized-key",
+            &enrolled.authorized_keys,
+            edit.authorized_keys.as_ref(),
+        ),
+    ]
+    .concat()
+}
+
+/// Returns an option for each item that is in the old list, and not in the new one.
+fn removed<T: Display + PartialEq>(
+    option: &str,
+    old: impl IntoIterator<Item = T>,
+    new: Option<impl IntoIterator<Item = T>>,
+) -> Vec<String> {
+    let Some(new) = new else {
+        return Vec::new();
+    };
+    let new: Vec<T> = new.into_iter().collect();
+    let lost = old.into_iter().filter(|item| !new.contains(item));
+    lost.map(|item| format!("--{option} {item}")).collect()
+}
+
+impl Raise {
+    pub(in crate::commands) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let Self {
+            args,
+            chain,
+            level,
+            kind,
+        } = self;
+        let key = args.key;
+        let question = format!(
+            "Never sign with {key} on {chain} at or below level {level}? This cannot be undone."
+        );
+        args.run(file, &question, |_, generation| {
+            OperatorCommand::RaiseWatermark {
+                key,
+                generation,
+                chain,
+                kind,
+                level,
+            }
+        })
+    }
+}
+
+impl Enable {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let Self { args, head } = self;
+        let key = args.key;
+        with_node(file, async |node| {
+            let reports = node.keys().await?;
+            let enrolled = args.enrolled(&reports)?;
+            let mut generation = args.generation.unwrap_or(enrolled.generation);
+            old_signer::check_off(&[], &[key], &reports).await?;
+            let enable = OperatorCommand::Enable { key, generation };
+            let question = format!("Sign with {key} again? No other signer may use this key.");
+            output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes)?;
+            // After the question, because it may have been open for long.
+            if !enrolled.enabled {
+                let silence = Silence::find(file, &node, head.as_ref()).await?;
+                let mut chains = enrolled.chains.clone();
+                let text = silence.begin(key, enrolled, &mut chains)?;
+                if chains != enrolled.chains {
+                    let edit = Box::new(KeyEdit {
+                        chains: Some(chains),
+                        ..KeyEdit::default()
+                    });
+                    node.propose(OperatorCommand::Edit {
+                        key,
+                        generation,
+                        edit,
+                    })
+                    .await?;
+                    generation = generation.saturating_add(1);
+                }
+                output::note(&text);
+            }
+            let enable = OperatorCommand::Enable { key, generation };
+            let (committed, outstanding) = (node.propose(enable).await?, None);
+            if args.json {
+                return output::json(&ChangeOutput {
+                    committed,
+                    outstanding,
+                });
+            }
+            output::line("done");
+            check::print_missing(&node, &[key]).await;
+            Ok(())
+        })
+    }
+}
+
+impl KeyArgs {
+    pub(super) fn disable(self, file: &Path) -> Result<(), ExitError> {
+        let key = self.key;
+        let question = format!("Stop signing with {key} on all nodes?");
+        self.run(file, &question, |_, generation| OperatorCommand::Disable {
+            key,
+            generation,
+        })
+    }
+
+    /// Returns the policy of the key.
+    fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport, ExitError> {
+        let key = self.key;
+        let missing =
+            || ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"));
+        reports.enrolled(key).ok_or_else(missing)
+    }
+
+    /// Asks the operator, commits the command, and prints the result.
+    fn run(
+        self,
+        file: &Path,
+        question: &str,
+        command: impl FnOnce(&KeyPolicyReport, u64) -> OperatorCommand,
+    ) -> Result<(), ExitError> {
+        with_node(file, async |node| {
+            let reports = node.keys().await?;
+            let enrolled = self.enrolled(&reports)?;
+            let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
+            output::confirm_despite(&warnings::of(&reports, [&command]), question, self.yes)?;
+            // Earlier grants must not be signed after these commands.
+            let waits = matches!(
+                command,
+                OperatorCommand::Disable { .. } | OperatorCommand::RaiseWatermark { .. }
+            );
+            let committed = node.propose(command).await?;
+            let outstanding = match waits {
+                true => Some(node.outstanding(committed.entry).await?),
+                false => None,
+            };
+            match &outstanding {
+                _ if self.json => {
+                    return output::json(&ChangeOutput {
+                        committed,
+                        outstanding,
+                    });
+                }
+                Some(outstanding) => report(outstanding),
+                None => output::line("done"),
+            }
+            Ok(())
+        })
+    }
+}
+
+/// The result of a command, as JSON.
+#[derive(Debug, Serialize)]
+struct ChangeOutput {
+    committed: Committed,
+    outstanding: Option<OutstandingGrants>,
+}
+
+fn report(outstanding: &OutstandingGrants) {
+    if outstanding.done() {
+        output::line("done: no earlier request can still be signed");
+        return;
+    }
+    for (node, reason) in &outstanding.waiting {
+        let reason = match reason {
+            OutstandingReason::NotHeard => "does not respond",
+            OutstandingReason::Behind { .. } => "has not applied the change yet",
+            OutstandingReason::Granted { .. } => "is still signing an earlier request",
+        };
+        output::line(&format!("node {node} {reason}"));
+    }
+    output::line(
+        "the change is committed, but these nodes may still sign an earlier request; do not start \
+         another signer before the same command says `done`",
+    );
+}

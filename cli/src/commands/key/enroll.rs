@@ -1,0 +1,319 @@
+//! `quorate key enroll`: lets the cluster sign with a key.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use node::admin::{AdminClient, KeyPolicyReport, KeyReports};
+use node::config::Config;
+use node::exit::{Exit, ExitError};
+use node::octez_node::OctezNode;
+use raft_store::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
+use raft_store::state::{Chains, KeyRole};
+use tezos::{
+    ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round,
+};
+
+use super::super::args::{KeyRef, Policy};
+use super::super::{output, with_node};
+use super::apply::check_plan;
+use super::change::warn_of_losses;
+use super::check;
+use super::imported::{self, WatermarkSource};
+use super::old_signer::{self, OldSigner};
+use super::signer_files::now;
+use crate::keys_file::plan::{self, Step};
+use crate::keys_file::{self, warnings};
+use crate::migrate;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Args {
+    /// Public key, or the hash of a key that this node knows. Several keys get the same first level and policy;
+    /// for a companion key, use `--companion`
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<KeyRef>,
+    /// The companion key of a tz4 key. It gets the same first level, and the role companion
+    #[arg(long, value_name = "KEY")]
+    companion: Option<KeyRef>,
+    /// Take the first level from an octez-node: 30 levels above its head. Stop the old signer first
+    ///
+    /// The octez-node must be on Mainnet, or on the chain before the URL:
+    /// `--head NetX...=http://127.0.0.1:8732`
+    #[arg(
+        long,
+        value_name = "[CHAIN=]URL",
+        conflicts_with_all = ["chains", "any_chain_from"]
+    )]
+    head: Option<OctezNode>,
+    /// High watermarks of the previous signer: its files (`octez:DIR`, ...) or `CHAIN=LEVEL`. May be
+    /// repeated
+    ///
+    /// Files: `octez-baker:PATH`, which every baker has, `octez:PATH`, `signatory:PATH`, `tacoinfra:PATH` or
+    /// `dynamodb:PATH`, each a file or a directory, or `quorate:FILE`, a backup. By hand: `CHAIN=LEVEL` for a whole level, `CHAIN=LEVEL/ROUND`, or
+    /// `KIND:CHAIN=LEVEL`. The highest watermark counts. Without `--chain`, the key may sign on the
+    /// chains of these watermarks
+    #[arg(
+        long = "watermarks",
+        alias = "import",
+        value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]"
+    )]
+    watermarks: Vec<WatermarkSource>,
+    /// Address of the old signer, http://... or tcp://..., to check that it is off. The usual ports of this
+    /// machine are always checked
+    #[arg(long, value_name = "URL")]
+    old_signer: Vec<OldSigner>,
+    #[command(flatten)]
+    policy: Policy,
+    /// Fail if the key has changed since generation N; 0 for a new key
+    #[arg(long, value_name = "N")]
+    generation: Option<u64>,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// How far above the head the first level is.
+///
+/// The old signer may have signed the next two levels, and the head may be 90 seconds old, which is 15
+/// levels on Mainnet. Twice that costs three minutes.
+pub(in crate::commands) const MARGIN: u32 = 30;
+
+/// Returns a level that the old signer cannot have signed.
+pub(super) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), ExitError> {
+    let (chain, head) = node.head().await?;
+    let first = head.get().checked_add(MARGIN).and_then(Level::new);
+    let first_level =
+        first.ok_or_else(|| ExitError::failed(format!("no level is {MARGIN} above {head}")))?;
+    Ok((chain, first_level))
+}
+
+impl Args {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        with_node(file, async |node| {
+            let reports = node.keys().await?;
+            let mut enrollments = self.enrollments(&reports).await?;
+            let keys: Vec<_> = enrollments
+                .iter()
+                .map(|one| one.public_key.hash())
+                .collect();
+            // Importing the same watermarks again is not an error (R42).
+            enrollments.retain(|wanted| {
+                let enrolled = reports.enrolled(wanted.public_key.hash());
+                !enrolled.is_some_and(|enrolled| is_unchanged(enrolled, wanted))
+            });
+            if self.head.is_some() && Config::load(file)?.octez_node.is_none() {
+                output::note(
+                    "note: with `octez_node` in node.toml, the nodes would look for another signer in these levels",
+                );
+            }
+            let steps: Vec<_> = enrollments.iter().cloned().map(Step::enroll).collect();
+            self.confirm(&node, &reports, &steps).await?;
+            let mut committed = Vec::new();
+            for step in steps {
+                committed.push(node.propose(step.command).await?);
+            }
+            match committed.as_slice() {
+                [] if self.json => return output::json(&serde_json::json!({ "unchanged": true })),
+                [one] if self.json && keys.len() == 1 => return output::json(one),
+                several if self.json => return output::json(&several),
+                [] => output::line("nothing to change: the key is already enrolled like this"),
+                [_] => output::line("done: the key is enrolled"),
+                several => output::line(&format!("done: {} keys are enrolled", several.len())),
+            }
+            for key in &enrollments {
+                if let Some(command) =
+                    voting_command(key.public_key.hash(), key.role, &key.operations)
+                {
+                    output::note(&format!("to let this key vote and stake, run `{command}`"));
+                }
+            }
+            if check::print_missing(&node, &keys).await {
+                let keys = if keys.len() == 1 { "it" } else { "them" };
+                output::line(&format!("every node can sign with {keys}"));
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the keys of the arguments, the companion key last.
+    fn public_keys(&self, reports: &KeyReports) -> Result<Vec<PublicKey>, ExitError> {
+        let keys = self.keys.iter().chain(&self.companion);
+        let keys: Vec<_> = keys
+            .map(|key| key.find(reports))
+            .collect::<Result<_, _>>()?;
+        let different: BTreeSet<_> = keys.iter().map(PublicKey::hash).collect();
+        let tz4 = keys.iter().filter(|key| key.curve() == Curve::Bls12_381);
+        let what = if different.len() < keys.len() {
+            "a key is named twice; name each one once"
+        } else if self.companion.is_some() && tz4.count() < 2 {
+            "`--companion` needs two tz4 keys, the consensus key and its companion key"
+        } else if self.generation.is_some() && keys.len() > 1 {
+            "`--generation` is for one key; leave it out, or enroll the keys one by one"
+        } else {
+            return Ok(keys);
+        };
+        Err(ExitError::new(Exit::Config, what))
+    }
+
+    /// Returns an enrollment for each key. All have the same first levels and watermarks.
+    async fn enrollments(&self, reports: &KeyReports) -> Result<Vec<Enrollment>, ExitError> {
+        let public_keys = self.public_keys(reports)?;
+        let keys: Vec<_> = public_keys.iter().map(PublicKey::hash).collect();
+        let mut policy = self.policy.clone();
+        if let Some(head) = &self.head {
+            let (chain, first) = first_level(head).await?;
+            let head = first.get().saturating_sub(MARGIN);
+            output::note(&format!(
+                "{chain} is at level {head}; the key may sign from {MARGIN} levels above it"
+            ));
+            policy.chains.push((chain, first));
+        }
+        let mut policy = policy.edit();
+        let gathered = imported::gather(&self.watermarks, &keys, policy.chains.as_ref(), now())
+            .map_err(|errors| ExitError::failed(format!("{errors}\nnothing was changed")))?;
+        let companion = keys.get(self.keys.len());
+        check_found(&gathered.not_found, companion)?;
+        gathered.lines.iter().for_each(|line| output::note(line));
+        if policy.authorized_keys.is_none() {
+            for file in self
+                .watermarks
+                .iter()
+                .filter_map(WatermarkSource::authorized_keys)
+            {
+                output::note(&format!(
+                    "WARNING: the old signer has authorized keys, but here everybody who reaches a node could ask for \
+                     signatures; add `--authorized-keys-file {}`",
+                    file.display()
+                ));
+            }
+        }
+        let chains = chains(policy.chains.take(), &gathered.imports)?;
+        let enrollments = public_keys.into_iter().map(|public_key| {
+            let policy = match companion == Some(&public_key.hash()) {
+                false => policy.clone(),
+                true => Edit {
+                    role: Some(KeyRole::Companion),
+                    signatures: policy.signatures,
+                    authorized_keys: policy.authorized_keys.clone(),
+                    ..Edit::default()
+                },
+            };
+            let enrolled = reports.enrolled(public_key.hash());
+            let generation = enrolled.map_or(0, |enrolled| enrolled.generation);
+            Enrollment {
+                generation: self.generation.unwrap_or(generation),
+                imports: gathered.imports.clone(),
+                ..keys_file::enrollment(public_key, chains.clone(), policy)
+            }
+        });
+        Ok(enrollments.collect())
+    }
+
+    /// Checks the steps, shows them, and asks the operator.
+    async fn confirm(
+        &self,
+        node: &AdminClient,
+        now: &KeyReports,
+        steps: &[Step],
+    ) -> Result<(), ExitError> {
+        let question = match steps {
+            [] => return Ok(()),
+            [_] => "Enroll this key? No other signer may sign with it.",
+            _ => {
+                check_plan(node, now, steps).await?;
+                "Enroll these keys? No other signer may sign with them."
+            }
+        };
+        let keys: Vec<_> = steps.iter().filter_map(Step::enables).collect();
+        old_signer::check_off(&self.old_signer, &keys, now).await?;
+        for step in steps {
+            step.description.iter().for_each(|line| output::note(line));
+            if let OperatorCommand::Enroll(wanted) = &step.command
+                && let Some(enrolled) = now.enrolled(wanted.public_key.hash())
+            {
+                warn_of_losses(enrolled, &plan::difference(enrolled, wanted));
+            }
+        }
+        let warnings = warnings::of(now, steps.iter().map(|step| &step.command));
+        output::confirm_despite(&warnings, question, self.yes)
+    }
+}
+
+/// Checks that the files have watermarks of every key. Those of another key say nothing about it, except that a
+/// companion key signs only after its consensus key.
+fn check_found(
+    not_found: &[PublicKeyHash],
+    companion: Option<&PublicKeyHash>,
+) -> Result<(), ExitError> {
+    match not_found.iter().find(|key| Some(*key) != companion) {
+        None => Ok(()),
+        Some(key) => Err(ExitError::failed(format!(
+            "the files have no high watermark of {key}. If it is the companion key, write `--companion {key}`. \
+             Otherwise add its files, or enroll it separately with `--head`\nnothing was changed"
+        ))),
+    }
+}
+
+/// Returns the command that lets a baker vote and stake, which octez-signer allows by default.
+pub(in crate::commands) fn voting_command(
+    key: PublicKeyHash,
+    role: KeyRole,
+    allowed: &BTreeSet<OperationName>,
+) -> Option<String> {
+    use OperationName::{
+        Ballot, FinalizeUnstake, Proposals, SetDelegateParameters, Stake, Unstake,
+    };
+    let mut operations = allowed.clone();
+    if role != KeyRole::Baker || operations.contains(&Ballot) {
+        return None;
+    }
+    operations.extend([
+        Ballot,
+        Proposals,
+        Stake,
+        Unstake,
+        FinalizeUnstake,
+        SetDelegateParameters,
+    ]);
+    let names: Vec<_> = operations.iter().map(ToString::to_string).collect();
+    Some(format!(
+        "quorate key edit {key} --operation {} --ballot yay,nay,pass",
+        names.join(",")
+    ))
+}
+
+/// Returns the chains of the options, or those of the imports.
+fn chains(given: Option<Chains>, imports: &[ImportedWatermark]) -> Result<Chains, ExitError> {
+    match given {
+        Some(chains) => Ok(chains),
+        None if imports.is_empty() => {
+            let what = "no first level; use `--head http://127.0.0.1:8732` to take it from your \
+                        octez-node, or `--watermarks` with the files of the previous signer, or \
+                        `--chain NetX...=LEVEL`";
+            Err(ExitError::new(Exit::Config, what))
+        }
+        None => migrate::first_levels(imports).map_err(ExitError::failed),
+    }
+}
+
+/// Returns whether the key is already enabled with this policy, and no import raises a watermark.
+fn is_unchanged(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
+    let is_covered = |import: &ImportedWatermark| {
+        let imported = LevelRound::new(import.level, import.round.unwrap_or(Round::MAX));
+        let mut kinds = Kind::ALL
+            .iter()
+            .filter(|kind| import.kind.is_none_or(|one| one == **kind));
+        kinds.all(|kind| {
+            enrolled.watermarks.iter().any(|watermark| {
+                (watermark.chain, watermark.kind) == (import.chain, *kind)
+                    && LevelRound::new(watermark.level, watermark.round) >= imported
+            })
+        })
+    };
+    enrolled.enabled
+        && !wanted.imports.is_empty()
+        && plan::difference(enrolled, wanted) == Edit::default()
+        && wanted.imports.iter().all(is_covered)
+}

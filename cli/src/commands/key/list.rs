@@ -1,0 +1,77 @@
+//! `quorate key list`: lists the keys that are enrolled or on this node.
+
+use std::path::Path;
+
+use node::admin::{KeyReport, WatermarkReport};
+use node::exit::ExitError;
+use tezos::Round;
+
+use super::super::{output, with_node};
+use crate::keys_file::describe;
+
+/// Prints all keys.
+pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
+    let reports = with_node(file, async |node| node.keys().await)?;
+    if json {
+        return output::json(&reports);
+    }
+    if reports.keys.is_empty() {
+        output::line("no keys; create one with `quorate key generate`, or import one");
+    }
+    for key in &reports.keys {
+        print(key);
+    }
+    Ok(())
+}
+
+fn print(report: &KeyReport) {
+    let (hash, public_key) = (report.public_key_hash, &report.public_key);
+    output::line(&format!("{hash}  {public_key}"));
+    let secret = match report.loaded {
+        true => "secret key on this node",
+        false => "no secret key on this node",
+    };
+    let Some(enrolled) = &report.enrolled else {
+        output::line(&format!(
+            "  not enrolled, {secret}; run `quorate key enroll`"
+        ));
+        return;
+    };
+    let state = match enrolled.enabled {
+        true => "enabled",
+        false => "disabled",
+    };
+    let generation = enrolled.generation;
+    output::line(&format!("  {state}, {secret}, generation {generation}"));
+    if !enrolled.enabled {
+        output::line(&format!(
+            "  next: `quorate key enable {hash}` signs with it again, if no other signer has it"
+        ));
+    }
+    for line in describe::policy(enrolled) {
+        output::line(&line);
+    }
+    for watermark in &enrolled.watermarks {
+        output::line(&format_watermark(watermark));
+    }
+}
+
+fn format_watermark(watermark: &WatermarkReport) -> String {
+    let WatermarkReport {
+        chain,
+        kind,
+        level,
+        round,
+        ..
+    } = watermark;
+    let state = match (watermark.closed, &watermark.signature) {
+        (true, _) => "closed",
+        (false, Some(_)) => "signed",
+        (false, None) => "granted",
+    };
+    let round = match *round == Round::MAX {
+        true => "all rounds".to_owned(),
+        false => format!("round {round}"),
+    };
+    format!("  high watermark: {chain} {kind} level {level} {round} ({state})")
+}

@@ -1,0 +1,272 @@
+//! Checks that no old signer answers with a key. Two signers with one key can sign two blocks.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+use std::{fmt, fs};
+
+use http_body_util::{BodyExt as _, Limited};
+use node::admin::KeyReports;
+use node::exit::ExitError;
+use node::{http_client, input};
+use reqwest::redirect::Policy;
+use reqwest::{StatusCode, Url};
+use tezos::PublicKeyHash;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::time::timeout;
+
+use super::super::output;
+
+/// The address of a signer.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(in crate::commands) enum OldSigner {
+    /// A port. People mix up HTTP and octez-signer's socket protocol, so it is asked in both.
+    Port(Url),
+    /// `unix:PATH`, the socket protocol on this machine.
+    Unix(PathBuf),
+}
+
+/// The default ports of octez-signer and Signatory, of octez-signer's socket, and of tacoinfra's signer.
+const USUAL: [u16; 3] = [6732, 7732, 5000];
+
+/// Longer than a signer takes that waits for its device.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// More than a public key or an error has.
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
+
+/// The hash of zeros, whose key no signer has.
+pub(in crate::commands) const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
+
+impl FromStr for OldSigner {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // The address in the baker's wallet ends with the key.
+        let text = text.trim_end_matches('/');
+        let base = match text.rsplit_once(['/', '=']) {
+            Some((base, key)) if key.parse::<PublicKeyHash>().is_ok() => base,
+            Some(_) | None => text,
+        };
+        let base = base.trim_end_matches("?pkh").trim_end_matches("/keys");
+        if let Some(path) = base.strip_prefix("unix:") {
+            return input::path(path).map(Self::Unix);
+        }
+        let url = match base.split_once("://").unwrap_or(("tcp", base)) {
+            ("http" | "https", _) => base.parse().ok(),
+            ("tcp", address) if address.contains(':') => format!("http://{address}").parse().ok(),
+            _ => None,
+        };
+        url.map(Self::Port)
+            .ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
+    }
+}
+
+impl fmt::Display for OldSigner {
+    /// Writes `HOST:PORT`. The rest of a URL may have a password.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Port(url) => {
+                let port = url.port_or_known_default().unwrap_or_default();
+                write!(out, "{}:{port}", url.host_str().unwrap_or_default())
+            }
+            Self::Unix(path) => write!(out, "unix:{}", path.display()),
+        }
+    }
+}
+
+/// Checks that none of these signers has one of the keys, and none at the usual ports of this machine.
+///
+/// # Errors
+/// Returns an error if a signer has a key, or if a named one gives no clear answer.
+pub(in crate::commands) async fn check_off(
+    named: &[OldSigner],
+    keys: &[PublicKeyHash],
+    now: &KeyReports,
+) -> Result<(), ExitError> {
+    let usual = USUAL
+        .iter()
+        .flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
+    let bound = tables.iter().flatten().flat_map(|table| table.lines());
+    let bound = bound.filter_map(usual_listener);
+    let usual = usual.chain(bound.map(|address| address.to_string()));
+    let usual = usual.filter_map(|address| address.parse().ok());
+    let others: Vec<OldSigner> = usual.filter(|signer| !named.contains(signer)).collect();
+    for signer in named.iter().chain(&others).filter(|_| !keys.is_empty()) {
+        let what = match signer.find(keys, now).await {
+            Ok(None) => continue,
+            Ok(Some(key)) => format!(
+                "another signer at {signer} still answers with {key}, and two signers with one key can sign two \
+                 blocks. Stop it permanently, then try again: `systemctl disable --now octez-signer`, or as its user \
+                 `systemctl --user disable --now octez-signer`"
+            ),
+            // Any program may use one of the usual ports.
+            Err(why) if !named.contains(signer) => {
+                output::note(&format!(
+                    "warning: {signer} {why}; if that is your old signer, stop it"
+                ));
+                continue;
+            }
+            Err(why) => format!(
+                "cannot tell whether the old signer is off: {signer} {why}. Correct the address, or stop that signer. If \
+                 you are sure that it is off, leave out `--old-signer`"
+            ),
+        };
+        return Err(ExitError::failed(format!("{what}\nnothing was changed")));
+    }
+    Ok(())
+}
+
+/// Returns the address in a line of `/proc/net/tcp`, if something listens there at a usual port, and not on
+/// loopback too. A signer for a baker on another machine is bound like this.
+fn usual_listener(line: &str) -> Option<SocketAddr> {
+    let mut fields = line.split_whitespace();
+    let (ip, port) = fields.nth(1)?.split_once(':')?;
+    let (port, listens) = (u16::from_str_radix(port, 16).ok()?, fields.nth(1)? == "0A");
+    // Linux prints each four bytes as a number of this machine.
+    let printed = hex::decode(ip).ok()?;
+    let words = printed.as_chunks::<4>().0.iter();
+    let bytes: Vec<u8> = words
+        .flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes())
+        .collect();
+    let ip = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
+    let ip = ip.or_else(|_long| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from));
+    let ip = ip.ok()?.to_canonical();
+    let is_other = !ip.is_loopback() && !ip.is_unspecified();
+    (listens && is_other && USUAL.contains(&port)).then_some(SocketAddr::new(ip, port))
+}
+
+impl OldSigner {
+    /// Returns a key that this signer has. The error says why that is unclear.
+    async fn find(
+        &self,
+        keys: &[PublicKeyHash],
+        now: &KeyReports,
+    ) -> Result<Option<PublicKeyHash>, String> {
+        let silent = |_elapsed| "does not answer".to_owned();
+        if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
+            return Ok(None);
+        }
+        for key in keys {
+            let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
+            // This cluster answers with its disabled keys too, and may have the port of the old signer. Another
+            // cluster looks the same.
+            if has.ok_or("does not say which keys it has")?
+                && !(now.enrolled(*key).is_some() && self.is_quorate().await)
+            {
+                return Ok(Some(*key));
+            }
+        }
+        if !self.is_quorate().await {
+            output::note(&format!(
+                "note: something listens at {self}, without the key. If that is a signer whose device is away, stop it"
+            ));
+        }
+        Ok(None)
+    }
+
+    async fn listens(&self) -> Result<bool, String> {
+        let unreachable = |error| format!("cannot be reached ({error})");
+        let (connected, is_local) = match self {
+            Self::Port(_) => {
+                let addresses = lookup_host(self.to_string()).await.map_err(unreachable)?;
+                let addresses: Vec<_> = addresses.collect();
+                // A machine without IPv6 has several errors for `[::1]`.
+                let is_local = addresses.iter().all(|address| address.ip().is_loopback());
+                (TcpStream::connect(&*addresses).await.map(drop), is_local)
+            }
+            Self::Unix(path) => (UnixStream::connect(path).await.map(drop), false),
+        };
+        let closed = [ErrorKind::ConnectionRefused, ErrorKind::NotFound];
+        match connected {
+            Ok(()) => Ok(true),
+            Err(error) if is_local || closed.contains(&error.kind()) => Ok(false),
+            Err(error) => Err(unreachable(error)),
+        }
+    }
+
+    /// Returns whether the signer has this key, or `None` without a clear answer.
+    async fn has(&self, key: PublicKeyHash) -> Option<bool> {
+        let url = match self {
+            Self::Port(url) => url,
+            Self::Unix(path) => {
+                return ask_socket(UnixStream::connect(path).await.ok()?, key).await;
+            }
+        };
+        let socket =
+            async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
+        tokio::select! {
+            Some((status, body)) = ask_http(url, key) => match status.as_u16() {
+                200 => Some(body.contains("public_key")),
+                // octez-signer answers 500 for an unknown key, and a proxy 502 or 503 for a stopped signer.
+                404 | 500..=503 => Some(false),
+                _ => None,
+            },
+            Some(has) = socket => Some(has),
+            else => None,
+        }
+    }
+
+    /// Recognizes Quorate by its error for an unknown key, which passes every load balancer.
+    async fn is_quorate(&self) -> bool {
+        let Self::Port(url) = self else { return false };
+        let answer = ask_http(url, NO_KEY).await;
+        answer.is_some_and(|(_, body)| body.contains("`quorate key"))
+    }
+}
+
+/// Asks for a public key over HTTP.
+async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, String)> {
+    // The answer can only refuse an enrollment, so any certificate will do.
+    let http = http_client::https_builder().danger_accept_invalid_certs(true);
+    let http = http
+        .redirect(Policy::none())
+        .timeout(PATIENCE)
+        .build()
+        .ok()?;
+    let base = url.as_str().trim_end_matches('/');
+    let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
+    let status = answer.status();
+    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);
+    let body = body.collect().await.ok()?.to_bytes();
+    Some((status, String::from_utf8_lossy(&body).into_owned()))
+}
+
+/// Asks for a public key in octez's socket protocol: a length, the tag of the request, and the hash. After its
+/// length, the answer has 0 for a key and 1 for an error.
+async fn ask_socket(
+    mut signer: impl AsyncRead + AsyncWrite + Unpin,
+    key: PublicKeyHash,
+) -> Option<bool> {
+    let request = [&[0, 22, 1], key.to_bytes().as_slice()].concat();
+    signer.write_all(&request).await.ok()?;
+    let mut answer = [0; 3];
+    signer.read_exact(&mut answer).await.ok()?;
+    let [_, _, tag] = answer;
+    (tag <= 1).then_some(tag == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_signer_at_another_address_of_this_machine_is_found() {
+        for (local, state, expected) in [
+            ("0109090A:1A4C", "0A", Some("10.9.9.1:6732")),
+            (
+                "000000FD000000000000000001000000:1E34",
+                "0A",
+                Some("[fd00::1]:7732"),
+            ),
+            ("0109090A:1A4C", "01", None),
+            ("0109090A:0016", "0A", None),
+            ("00000000:1A4C", "0A", None),
+        ] {
+            let found = super::usual_listener(&format!(" 0: {local} 00000000:0000 {state} 0:0"));
+            assert_eq!(found.map(|it| it.to_string()).as_deref(), expected);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! `quorate key seal`: stores a secret key on this node's disk, encrypted by the node's HSM.
+
+use std::path::Path;
+
+use hsm::KeyName;
+use hsm::parent::Ceremony;
+use node::config::{Config, KeystoreConfig};
+use node::exit::{Exit, ExitError};
+use node::keys::sealed::{self, Sealed};
+use tezos::SecretKey;
+
+use super::super::output;
+use super::keystore::{KeystoreArg, StoredKey};
+use super::secret::check_exists;
+use super::secret_input::SecretInput;
+use super::token::with_token;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Seal {
+    #[command(flatten)]
+    pub(super) secret: SecretInput,
+    /// Which `[[keystore]]` of the configuration, counted from 1. Default: the first with backend
+    /// "sealed"
+    #[arg(long, alias = "source", value_name = "N")]
+    keystore: Option<usize>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Seal {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let config = Config::load(file)?;
+        let keystore = match self.keystore {
+            Some(keystore) => Some(KeystoreArg { keystore }.find(&config)?),
+            None => {
+                let mut keystores = config.keystores.iter();
+                keystores.find(|keystore| matches!(keystore, KeystoreConfig::Sealed { .. }))
+            }
+        };
+        let Some(KeystoreConfig::Sealed {
+            dir,
+            token: source,
+            sealing_key,
+        }) = keystore
+        else {
+            let what =
+                "the configuration has no such [[keystore]] with backend = \"sealed\"; add one";
+            return Err(ExitError::new(Exit::Config, what));
+        };
+        check_exists(dir)?;
+        let secret = self.secret.read(None)?;
+        with_token(&config, source, async |token| {
+            store(dir, token, sealing_key, &secret).await
+        })?;
+        let public_key = secret.public_key();
+        let path = sealed::path(dir, &public_key.hash());
+        let next = format!(
+            "the secret key is in {}, encrypted by this node's HSM; seal it on the other nodes too, \
+             then run `quorate key enroll`",
+            path.display()
+        );
+        StoredKey::new(public_key, Some(path), &KeyName::default())
+            .report(&config, &next, self.json)
+    }
+}
+
+/// Writes the sealed file only after the HSM has opened it. It replaces an older file of the same
+/// key only if that opens too.
+async fn store(
+    dir: &Path,
+    token: &mut Ceremony,
+    sealing_key: &str,
+    secret: &SecretKey,
+) -> Result<(), ExitError> {
+    let path = sealed::path(dir, &secret.public_key().hash());
+    if path.exists() {
+        let old = Sealed::read(&path)?;
+        old.unseal(token).await.map_err(|error| {
+            ExitError::failed(format!(
+                "{} already exists and cannot be opened ({}); move it away first",
+                path.display(),
+                error.what
+            ))
+        })?;
+    }
+    prepare_sealing_key(dir, token, sealing_key).await?;
+    let sealed = Sealed::seal(token, sealing_key, secret).await?;
+    let opened = sealed.unseal(token).await;
+    opened.map_err(|error| {
+        let ExitError { exit, what } = error.into();
+        let what =
+            format!("the HSM cannot open what it has just sealed ({what}); nothing was written");
+        ExitError::new(exit, what)
+    })?;
+    let write_error =
+        |what: String| ExitError::io(format!("cannot write to {}: {what}", dir.display()));
+    sealed
+        .write(dir)
+        .map_err(|error| write_error(error.to_string()))?;
+    match Sealed::read(&path)? == sealed {
+        true => Ok(()),
+        false => Err(write_error("the file has other content".to_owned())),
+    }
+}
+
+/// Creates the sealing key at its first use. If files exist that it has sealed, this is not the
+/// first use: the HSM is the wrong one, or was wiped.
+async fn prepare_sealing_key(
+    dir: &Path,
+    token: &mut Ceremony,
+    label: &str,
+) -> Result<(), ExitError> {
+    let name = token.token().label.clone();
+    if token.sealing_mechanism(label).await?.is_some() {
+        return Ok(());
+    }
+    for path in sealed::list(dir)? {
+        if Sealed::read(&path).is_ok_and(|sealed| sealed.sealing_key == label) {
+            return Err(ExitError::failed(format!(
+                "{} is sealed with the key {label:?}, which the token {name:?} does not have; \
+                 connect the right HSM, or move the files away and seal every key again",
+                path.display(),
+            )));
+        }
+    }
+    token.make_sealing_key(label).await?;
+    output::note(&format!(
+        "created the sealing key {label:?} in the token {name:?}; it cannot leave the HSM"
+    ));
+    Ok(())
+}

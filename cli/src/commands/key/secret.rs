@@ -1,0 +1,146 @@
+//! `quorate key generate` and `import`: secret keys in key files or in an HSM.
+
+use std::path::Path;
+
+use hsm::KeyName;
+use node::config::{Config, KeystoreConfig, PasswordSource};
+use node::exit::{Exit, ExitError};
+use node::keys::file;
+use tezos::{Curve, SecretKey};
+
+use super::keystore::{KeystoreArg, StoredKey};
+use super::secret_input::SecretInput;
+use super::token::{self, Name, with_token};
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Generate {
+    /// ed25519 (tz1), secp256k1 (tz2), p256 (tz3) or bls12-381 (tz4)
+    curve: Curve,
+    #[command(flatten)]
+    keystore: KeystoreArg,
+    #[command(flatten)]
+    name: Name,
+    /// Allow copies to the HSMs of other nodes, until `quorate key copy lock`
+    #[arg(long)]
+    copyable: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Import {
+    #[command(flatten)]
+    pub(super) secret: SecretInput,
+    #[command(flatten)]
+    keystore: KeystoreArg,
+    #[command(flatten)]
+    name: Name,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Generate {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let config = Config::load(file)?;
+        let keystore = self.keystore.find(&config)?;
+        if let KeystoreConfig::Pkcs11(source) = keystore {
+            let name = self.name.key_name();
+            let key = with_token(&config, source, async |token| {
+                Ok(token.generate(self.curve, &name, self.copyable).await?)
+            })?;
+            let next = match self.copyable {
+                true => "copy it to the other nodes with `quorate key copy`",
+                false => "it cannot leave this HSM, so only this node can use it",
+            };
+            return token::report(&config, source, &key, next, self.json);
+        }
+        let (dir, password) = key_files(keystore, &self.name, self.copyable)?;
+        let secret = SecretKey::generate(self.curve).map_err(ExitError::io)?;
+        write(&config, (dir, password), &secret, true, self.json)
+    }
+}
+
+impl Import {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let config = Config::load(file)?;
+        let keystore = self.keystore.find(&config)?;
+        if let KeystoreConfig::Pkcs11(source) = keystore {
+            let secret = self.secret.read(None)?;
+            let name = self.name.key_name();
+            let key = with_token(&config, source, async |token| {
+                Ok(token.import(&secret, &name).await?)
+            })?;
+            let next = "import it on the other nodes too, then destroy the file";
+            return token::report(&config, source, &key, next, self.json);
+        }
+        let (dir, password) = key_files(keystore, &self.name, false)?;
+        let secret = self.secret.read(Some(password))?;
+        write(&config, (dir, password), &secret, false, self.json)
+    }
+}
+
+/// Returns the directory and the password of a keystore of key files, which has no use for the
+/// options of an HSM.
+fn key_files<'a>(
+    keystore: &'a KeystoreConfig,
+    name: &Name,
+    copyable: bool,
+) -> Result<(&'a Path, &'a PasswordSource), ExitError> {
+    let what = match keystore {
+        KeystoreConfig::File { dir, password } if name.key_name().is_empty() && !copyable => {
+            return Ok((dir, password));
+        }
+        KeystoreConfig::Sealed { .. } => {
+            "this [[keystore]] is for sealed files; run `quorate key seal` on each node"
+        }
+        KeystoreConfig::File { .. } | KeystoreConfig::Pkcs11(_) => {
+            "--label, --id and --copyable are for HSMs; choose one with `--keystore`"
+        }
+    };
+    Err(ExitError::new(Exit::Config, what))
+}
+
+/// Writes a key file, encrypted with the password of the configuration. `generated` means that there is no other
+/// copy.
+fn write(
+    config: &Config,
+    (dir, password): (&Path, &PasswordSource),
+    secret: &SecretKey,
+    generated: bool,
+    json: bool,
+) -> Result<(), ExitError> {
+    check_exists(dir)?;
+    let encrypted = secret
+        .encrypt(password.read()?.as_bytes())
+        .map_err(ExitError::io)?;
+    let public_key = secret.public_key();
+    let path = file::write(dir, public_key, &encrypted)
+        .map_err(|error| ExitError::io(format!("cannot write to {}: {error}", dir.display())))?;
+    let (file, key) = (path.display(), public_key.hash());
+    let next = match generated {
+        // The other nodes have other passwords.
+        true => format!(
+            "the secret key is in {file}, encrypted with the password of this node. Copy that file and the \
+             password to the other nodes, and run `quorate key import --file FILE --password-file PASSWORD` \
+             there. Then run `quorate key enroll {key}`"
+        ),
+        false => format!(
+            "the secret key is in {file}; import it on the other nodes too, then run `quorate key enroll \
+             {key}`, or `quorate cluster recover` if it signed on a lost cluster"
+        ),
+    };
+    StoredKey::new(public_key, Some(path), &KeyName::default()).report(config, &next, json)
+}
+
+/// Checks that the directory of a keystore exists.
+pub(super) fn check_exists(dir: &Path) -> Result<(), ExitError> {
+    match dir.is_dir() {
+        true => Ok(()),
+        false => Err(ExitError::new(
+            Exit::Identity,
+            format!("{} does not exist; run `quorate init`", dir.display()),
+        )),
+    }
+}

@@ -1,0 +1,253 @@
+//! Reads a secret key in octez's format from standard input or a file, never from an argument.
+
+use std::fs::File;
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+
+use node::config::PasswordSource;
+use node::input;
+use node::keys::password::{Password, read_passwords};
+use tezos::{DecryptError, EncryptedSecretKey, PublicKeyHash, SecretKey};
+use zeroize::Zeroizing;
+
+use super::super::{Exit, ExitError, output};
+use super::secret_text::{self, Secret};
+
+/// Where to read a secret key, and its password.
+#[derive(Debug, Default, clap::Args)]
+pub(in crate::commands) struct SecretInput {
+    /// File with the secret key, such as octez's `secret_keys`. Default: standard input
+    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+    file: Option<PathBuf>,
+    /// Which key of `secret_keys`, by its name in octez
+    #[arg(long = "name", value_name = "NAME")]
+    octez_name: Option<String>,
+    /// File with the password of an `encrypted:` key, or with several in lines. Default: the password of the
+    /// keystore, or a prompt
+    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+    password_file: Option<PathBuf>,
+    /// Ask for the password of an `encrypted:` key
+    #[arg(long, conflicts_with = "password_file")]
+    ask_password: bool,
+    /// The files, opened by the user who typed the command. That of the node may not read them.
+    #[arg(skip)]
+    opened: Opened,
+}
+
+#[derive(Debug, Default)]
+struct Opened {
+    file: Option<File>,
+    password_file: Option<File>,
+}
+
+/// How often to ask for a password.
+const TRIES: u32 = 3;
+/// More than the `secret_keys` of a large baker has.
+const SECRET_BYTES_MAX: usize = 256 * 1024;
+
+impl SecretInput {
+    /// Opens the files. Call this before the process becomes another user.
+    ///
+    /// # Errors
+    /// Returns an error if one cannot be opened.
+    pub(super) fn open(&mut self) -> Result<(), ExitError> {
+        let open = |path: &PathBuf| {
+            let file = File::open(path);
+            file.map_err(|error| {
+                ExitError::io(format!(
+                    "cannot read {}: {}",
+                    path.display(),
+                    input::with_advice(&error)
+                ))
+            })
+        };
+        if let Some(dir) = self.file.as_mut().filter(|path| path.is_dir()) {
+            dir.push("secret_keys");
+        }
+        self.opened = Opened {
+            file: self.file.as_ref().map(open).transpose()?,
+            password_file: self.password_file.as_ref().map(open).transpose()?,
+        };
+        Ok(())
+    }
+
+    /// Reads the secret key. `own` is the password of the keystore, if it has one.
+    ///
+    /// # Errors
+    /// Returns an error if this is not a secret key, or the password is wrong. The error never
+    /// contains the input.
+    pub(super) fn read(&self, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
+        let text = self.text().map_err(ExitError::io)?;
+        let (mut name, names) = (self.octez_name.clone(), secret_text::names(&text));
+        if name.is_none() && names.len() > 1 && io::stdin().is_terminal() {
+            name = Some(output::ask(&format!("Which key ({})? ", names.join(", ")))?);
+        }
+        let secret = secret_text::find(&text, name.as_deref());
+        match secret.map_err(|error| ExitError::failed(format!("no secret key: {error}")))? {
+            Secret::Plain(secret) => Ok(secret),
+            Secret::Encrypted(encrypted) => self.decrypt(&encrypted, own),
+        }
+    }
+
+    /// Finds one key in a text that may have several. With its `name`, no password of another one is asked for.
+    pub(in crate::commands) fn find(
+        text: &str,
+        name: Option<&str>,
+        key: PublicKeyHash,
+        password_file: Option<&Path>,
+    ) -> Result<SecretKey, ExitError> {
+        let open = |secret: Result<Secret, String>| {
+            let secret = match secret.map_err(ExitError::failed)? {
+                Secret::Plain(secret) => secret,
+                Secret::Encrypted(encrypted) => {
+                    let mut input = Self {
+                        password_file: password_file.map(Path::to_owned),
+                        ..Self::default()
+                    };
+                    input.open()?;
+                    input.decrypt(&encrypted, None)?
+                }
+            };
+            match secret.public_key().hash() {
+                found if found == key => Ok(secret),
+                other => Err(ExitError::failed(format!(
+                    "This is the key of {other}.\nYour baker signs with {key}."
+                ))),
+            }
+        };
+        let names = secret_text::names(text);
+        if name.is_some() || names.len() < 2 {
+            return open(secret_text::find(text, name));
+        }
+        let mut all: Vec<_> = names
+            .iter()
+            .map(|name| (name, secret_text::find(text, Some(name))))
+            .collect();
+        all.sort_by_key(|(_, secret)| matches!(secret, Ok(Secret::Encrypted(_))));
+        let mut error = ExitError::failed(format!(
+            "It is none of these keys.\nYour baker signs with {key}."
+        ));
+        for (name, secret) in all {
+            match &secret {
+                Ok(Secret::Encrypted(other)) if other.curve() != key.curve() => continue,
+                Ok(Secret::Encrypted(_)) => {
+                    output::note(&format!("  The key {name:?} is encrypted."))
+                }
+                Ok(Secret::Plain(_)) | Err(_) => {}
+            }
+            match open(secret) {
+                Ok(secret) => return Ok(secret),
+                Err(locked) if locked.exit != Exit::Failed => error = locked,
+                Err(_other) => {}
+            }
+        }
+        Err(error)
+    }
+
+    fn text(&self) -> Result<Zeroizing<String>, String> {
+        let (place, bytes) = match (&self.file, &self.opened.file) {
+            (Some(path), Some(file)) => {
+                let bytes = input::bytes(file, SECRET_BYTES_MAX);
+                (path.display().to_string(), bytes)
+            }
+            _ if io::stdin().is_terminal() => {
+                let question = "paste the secret key (it stays hidden), then press Enter: ";
+                return pasted(question, false)
+                    .map_err(|error| format!("the terminal cannot be read: {error}"));
+            }
+            _ => {
+                let bytes = input::bytes(io::stdin(), SECRET_BYTES_MAX);
+                ("standard input".to_owned(), bytes)
+            }
+        };
+        let text = bytes.and_then(|bytes| input::text(&bytes));
+        text.map_err(|error| format!("{place} {error}"))
+    }
+
+    fn decrypt(
+        &self,
+        encrypted: &EncryptedSecretKey,
+        own: Option<&PasswordSource>,
+    ) -> Result<SecretKey, ExitError> {
+        // octez encrypts a key also if the password is empty.
+        let mut passwords = vec![Password::new(b"")];
+        match (&self.password_file, &self.opened.password_file, own) {
+            (Some(path), Some(file), _) => {
+                passwords.extend(read_passwords(path, file)?);
+                // A change of the password may have been interrupted after this key.
+                passwords.extend(own.and_then(|own| own.read().ok()));
+            }
+            (_, _, Some(own)) if !self.ask_password => passwords.push(own.read()?),
+            _ => {}
+        }
+        let mut opened = open_with(encrypted, &passwords);
+        let may_ask = self.password_file.is_none() && io::stdin().is_terminal();
+        let tries = match may_ask || self.ask_password {
+            true => TRIES,
+            false => 0,
+        };
+        for _ in 0..tries {
+            if opened.is_ok() {
+                break;
+            }
+            passwords = vec![output::password("password of the key: ")?];
+            opened = open_with(encrypted, &passwords);
+        }
+        opened.map_err(|error| {
+            let tried = passwords.iter().skip(1);
+            let unseen = tried.filter_map(Password::unseen).next();
+            let next = match (&self.password_file, unseen) {
+                (Some(path), None) => format!(
+                    "correct the password in {}, and save it as UTF-8",
+                    path.display()
+                ),
+                (Some(path), Some(what)) => {
+                    format!("a password in {} has {what}; remove that", path.display())
+                }
+                (None, _) => "use `--password-file` or `--ask-password`".to_owned(),
+            };
+            let what = match self.password_file {
+                None if tries == 0 => {
+                    "the secret key is encrypted, and needs its own password".to_owned()
+                }
+                _ => error.to_string(),
+            };
+            ExitError::new(Exit::Password, format!("{what}; {next}"))
+        })
+    }
+}
+
+/// Returns whether a `secret_keys` has the secret key with this name, and not the address of a signer.
+pub(in crate::commands) fn has(text: &str, name: &str) -> bool {
+    secret_text::find(text, Some(name)).is_ok()
+}
+
+/// Reads all lines of a pasted key. The shell would show the rest, and keep it in its history.
+pub(in crate::commands) fn pasted(
+    mut question: &str,
+    may_be_empty: bool,
+) -> io::Result<Zeroizing<String>> {
+    let mut text = Zeroizing::new(String::with_capacity(SECRET_BYTES_MAX));
+    loop {
+        let line = Zeroizing::new(rpassword::prompt_password(question)?);
+        text.extend([line.as_str(), "\n"]);
+        if line.is_empty() && (may_be_empty || text.len() > 1) || !secret_text::continues(&text) {
+            return Ok(text);
+        }
+        question = "no complete key yet; paste the rest, or press Enter: ";
+    }
+}
+
+/// Tries several passwords. Returns the last error.
+fn open_with(
+    encrypted: &EncryptedSecretKey,
+    passwords: &[Password],
+) -> Result<SecretKey, DecryptError> {
+    let mut opened = Err(DecryptError::Password(encrypted.curve()));
+    for password in passwords {
+        if opened.is_err() {
+            opened = password.open(encrypted);
+        }
+    }
+    opened
+}

@@ -1,0 +1,287 @@
+//! The node of this machine, from outside: starts it, stops it, and runs commands for it.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use node::admin::{AdminClient, Status};
+use node::config::Config;
+use node::exit::{Exit, ExitError};
+use node::run::harden;
+use raft_store::data_dir::DataDir;
+use raft_store::disk;
+use raft_store::member::Member;
+use rustix::net::sockopt::socket_peercred;
+use rustix::process::{Signal, geteuid, kill_process};
+use tokio::time::{Instant, sleep};
+
+use super::output::note;
+use super::{CONFIG, runtime, user};
+
+/// The pause between two looks at the node.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
+
+/// How long a node may take to reach the others.
+const SETTLING: Duration = Duration::from_secs(15);
+
+/// A node that is damaged, was removed or lost its data ends with one of these.
+pub(super) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
+
+/// A machine, by the configuration file of its node. That need not exist yet.
+pub(super) struct Machine {
+    pub(super) file: PathBuf,
+}
+
+impl Machine {
+    /// Runs a command that may start a service, and may have a secret in memory.
+    pub(super) fn with(
+        file: &Path,
+        work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>,
+    ) -> Result<(), ExitError> {
+        let machine = Self {
+            file: std::path::absolute(file).map_err(ExitError::io)?,
+        };
+        let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+        let data_dir = machine.config().map(|config| fs::read_dir(config.data_dir));
+        let is_foreign = data_dir.is_ok_and(|read| read.is_err_and(is_denied));
+        if (machine.is_installed() || is_foreign) && !geteuid().is_root() {
+            return Err(user::needs_root());
+        }
+        harden()?;
+        runtime()?.block_on(work(&machine))
+    }
+
+    /// Returns whether the node has the directories of the package. Otherwise, all its files are beside its configuration.
+    pub(super) fn is_installed(&self) -> bool {
+        self.file == Path::new(CONFIG)
+    }
+
+    pub(super) fn is_service(&self) -> bool {
+        self.is_installed()
+            && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
+    }
+
+    pub(super) fn beside(&self, name: &str) -> PathBuf {
+        self.file.with_file_name(name)
+    }
+
+    pub(super) fn config(&self) -> Result<Config, ExitError> {
+        Config::load(&self.file)
+    }
+
+    pub(super) fn has_node(&self) -> bool {
+        self.config()
+            .is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
+    }
+
+    pub(super) fn node(&self) -> Result<AdminClient, ExitError> {
+        let config = self.config()?;
+        AdminClient::new(&config.admin_socket(), config.times.operator_deadline)
+    }
+
+    /// Returns the status, once the node has had time to reach the others.
+    pub(super) async fn status(&self) -> Result<Status, ExitError> {
+        self.status_when(SETTLING, |status| !status.settling)
+            .await?;
+        // One late hello is no dead node.
+        let all_answer = |status: &Status| status.nodes.iter().all(|node| node.role != "unknown");
+        self.status_when(Duration::from_secs(1), all_answer).await
+    }
+
+    /// Returns the first status that is good, or the last one within a time.
+    pub(super) async fn status_when(
+        &self,
+        within: Duration,
+        is_good: impl Fn(&Status) -> bool,
+    ) -> Result<Status, ExitError> {
+        let (node, start) = (self.node()?, Instant::now());
+        loop {
+            let status = node.status().await?;
+            if is_good(&status) || start.elapsed() > within {
+                return Ok(status);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns a command of this program. Only such a process becomes the user of the node.
+    pub(super) fn quorate(&self, words: &str) -> Command {
+        let mut command =
+            Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
+        command
+            .arg("--config")
+            .arg(&self.file)
+            .args(words.split_whitespace());
+        command
+    }
+
+    /// Creates and starts a node that waits for these members. An earlier node is put aside, and its directory returned.
+    pub(super) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>, ExitError> {
+        self.stop().await?;
+        let old = disk::free_path(&self.config()?.data_dir.join("old-node-"));
+        let join = members
+            .iter()
+            .map(|member| format!("--join={}#{}", member.address, member.fingerprint));
+        run(self.quorate("init --again --yes").args(join))?;
+        self.start().await?;
+        Ok(old.exists().then_some(old))
+    }
+
+    /// Starts the node, unless it runs. The error is the one that it ended with.
+    pub(super) async fn start(&self) -> Result<(), ExitError> {
+        let node = self.node()?;
+        if node.status().await.is_ok() {
+            return Ok(());
+        }
+        if self.is_service() {
+            systemctl("enable quorate")?;
+            if systemctl("start quorate").is_err() {
+                let code = systemctl("show --value -p ExecMainStatus quorate")?;
+                return Err(ExitError::new(exit(code.parse().ok()), self.why_off()));
+            }
+            return systemctl("enable --now quorate-backup.timer").map(drop);
+        }
+        let path = self.beside("node.log");
+        if !path.exists() {
+            note("There is no service for this node. After a reboot, run `quorate node`.");
+        }
+        let log = || {
+            File::options()
+                .append(true)
+                .create(true)
+                .open(&path)
+                .map_err(|error| ExitError::io(disk::at(&path, error)))
+        };
+        let mut command = self.quorate("node");
+        // In its own group, Ctrl-C does not reach it.
+        command
+            .process_group(0)
+            .stdin(Stdio::null())
+            .stdout(log()?)
+            .stderr(log()?);
+        let mut child = command.spawn().map_err(ExitError::io)?;
+        while node.status().await.is_err() {
+            if let Some(ended) = child.try_wait().map_err(ExitError::io)? {
+                return Err(ExitError::new(exit(ended.code()), self.why_off()));
+            }
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn stop(&self) -> Result<(), ExitError> {
+        if self.is_service() {
+            systemctl("stop quorate")?;
+        }
+        let socket = UnixStream::connect(self.config()?.admin_socket()).ok();
+        if let Some(node) = socket.and_then(|socket| socket_peercred(socket).ok()) {
+            kill_process(node.pid, Signal::TERM).map_err(ExitError::io)?;
+            // It may stay as a zombie. Its files are closed when its other threads have ended.
+            let runs =
+                |status: String| !status.contains("State:\tZ") || !status.contains("Threads:\t1\n");
+            while fs::read_to_string(format!("/proc/{}/status", node.pid.as_raw_nonzero()))
+                .is_ok_and(runs)
+            {
+                sleep(PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the last words of a node that is off.
+    pub(super) fn why_off(&self) -> String {
+        let log = match self.is_service() {
+            true => run(Command::new("journalctl").args([
+                "--identifier=quorate",
+                "--output=cat",
+                "--lines=10",
+            ]))
+            .ok(),
+            false => fs::read_to_string(self.beside("node.log")).ok(),
+        };
+        let mut lines = Vec::new();
+        for line in log
+            .iter()
+            .flat_map(|log| log.lines().rev())
+            .map_while(|line| line.strip_prefix("quorate: "))
+        {
+            if !lines.contains(&line) {
+                lines.insert(0, line);
+            }
+        }
+        match lines.is_empty() {
+            true => "it was stopped, or ended without a message".to_owned(),
+            false => lines.join("\n"),
+        }
+    }
+
+    /// Backs up the policies and high watermarks. `quorate check` tells if that has failed.
+    pub(super) fn back_up(&self) {
+        let done = match self.is_service() {
+            true => systemctl("start quorate-backup"),
+            false => run(self
+                .quorate("watermarks export --keep 30 --out")
+                .arg(self.beside("backups"))),
+        };
+        if let Err(error) = done {
+            note(&format!("There is no backup yet: {error}"));
+        }
+    }
+}
+
+pub(super) fn systemctl(words: &str) -> Result<String, ExitError> {
+    run(Command::new("systemctl").args(words.split(' ')))
+}
+
+/// Runs a command, and returns its output or its error.
+pub(super) fn run(command: &mut Command) -> Result<String, ExitError> {
+    run_with(command, b"")
+}
+
+/// The same with a short input.
+pub(super) fn run_with(command: &mut Command, input: &[u8]) -> Result<String, ExitError> {
+    let child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
+    let output = child.and_then(|mut child| {
+        // If it has ended already, its error says more.
+        drop(child.stdin.take().map(|mut pipe| pipe.write_all(input)));
+        child.wait_with_output()
+    });
+    let output = output.map_err(|error| {
+        ExitError::io(format!(
+            "cannot run {}: {error}",
+            command.get_program().display()
+        ))
+    })?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+    }
+    let said = format!("\n{}", String::from_utf8_lossy(&output.stderr));
+    let error = said
+        .split_once("\nquorate: ")
+        .map_or(&*said, |(_notes, error)| error);
+    Err(ExitError::new(
+        exit(output.status.code()),
+        error.trim().replace("\nquorate: ", "\n"),
+    ))
+}
+
+fn exit(code: Option<i32>) -> Exit {
+    let mut all = [
+        Exit::Config,
+        Exit::Damaged,
+        Exit::Identity,
+        Exit::Io,
+        Exit::Password,
+    ]
+    .into_iter();
+    all.find(|exit| code == Some(exit.code().into()))
+        .unwrap_or(Exit::Failed)
+}

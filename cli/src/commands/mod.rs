@@ -1,0 +1,232 @@
+//! The command line.
+//!
+//! **Invariant:** no password and no secret key is ever an argument, because every user of the
+//! machine can read arguments in `/proc` (R32). The code of an invitation is one; see `docs/threats.md`.
+
+mod args;
+mod check;
+mod cluster;
+mod guided;
+mod init;
+mod key;
+mod machine;
+mod output;
+mod package_files;
+mod status;
+mod typed;
+mod user;
+mod wallets;
+mod watermarks;
+
+#[cfg(test)]
+mod tests;
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use node::admin::AdminClient;
+use node::audit::AuditFile;
+use node::config::Config;
+use node::exit::{Exit, ExitError};
+use node::http_server::tls::Certificate;
+use node::{input, keys, run};
+
+use self::guided::{invite, join, setup};
+use self::machine::Machine;
+use crate::dev;
+
+/// The configuration of the service.
+const CONFIG: &str = "/etc/quorate/node.toml";
+
+/// Remote signer for Tezos bakers that runs on three nodes
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate",
+    version,
+    propagate_version = true,
+    disable_help_subcommand = true
+)]
+pub struct Cli {
+    /// Configuration file of the node
+    #[arg(
+        long,
+        short,
+        global = true,
+        value_name = "FILE",
+        default_value = CONFIG,
+        value_parser = crate::path_argument::parser()
+    )]
+    config: PathBuf,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Set up the first machine, one question at a time. Run it again to continue
+    Setup(Box<setup::Setup>),
+    /// Set up another machine, with the line that `setup` or `invite` has printed
+    Join(join::Join),
+    /// Print the line for a machine that replaces a node, and add that machine
+    Invite(invite::Invite),
+    /// Look for problems, and say what to type
+    #[command(alias = "doctor")]
+    Check(check::Check),
+    /// Run a three-node test cluster on this machine and show what it does
+    Dev(dev::DevArgs),
+    /// Create this node's data directory and key, and print its address and fingerprint
+    Init(init::Args),
+    /// Run this node
+    Node,
+    /// Show the status of this node
+    Status(args::Json),
+    /// Create a cluster, show its nodes, and replace them
+    #[command(subcommand)]
+    Cluster(cluster::Command),
+    /// Create keys, and set what they may sign
+    #[command(subcommand)]
+    Key(Box<key::Command>),
+    /// Export or raise high watermarks
+    #[command(subcommand, alias = "marks")]
+    Watermarks(watermarks::Command),
+    /// Check the configuration
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// An earlier name of `quorate key apply`
+    #[command(hide = true)]
+    Apply(key::apply::Args),
+    /// Write the manual pages and shell completions for a package to a directory
+    #[command(hide = true)]
+    PackageFiles { dir: PathBuf },
+    /// Run a PKCS#11 module for the node that started this process
+    #[command(name = keys::token::COMMAND, hide = true)]
+    Pkcs11Module,
+}
+
+#[derive(Debug, Subcommand)]
+enum ConfigCommand {
+    /// Check the configuration file and list all errors
+    Check,
+}
+
+/// Runs the command in the arguments of this process.
+pub fn main() -> ExitCode {
+    let arguments = typed::arguments(env::args_os());
+    let cli = match Cli::try_parse_from(&arguments) {
+        Ok(cli) => cli,
+        Err(error) if error.use_stderr() => {
+            output::note(error.to_string().trim_end());
+            typed::show_hidden(&arguments);
+            return ExitCode::from(Exit::Config.code());
+        }
+        Err(help) => {
+            help.print().ok();
+            return ExitCode::SUCCESS;
+        }
+    };
+    let mut texts = arguments.iter().filter_map(|argument| argument.to_str());
+    if let Err(error) = texts.try_for_each(input::check_not_secret) {
+        output::note(&format!("quorate: an argument is wrong: {error}"));
+        return ExitCode::from(Exit::Config.code());
+    }
+    // Their errors are paragraphs, with commands to copy.
+    let is_guided = matches!(
+        cli.command,
+        Command::Setup(_) | Command::Join(_) | Command::Invite(_)
+    );
+    let done = match cli.command {
+        Command::Setup(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Join(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Invite(args) => {
+            Machine::with(&cli.config, async |machine| args.run(machine).await)
+        }
+        Command::Check(args) => args.run(&cli.config),
+        // The exit code is 1, whatever failed on a node.
+        Command::Dev(args) => dev::run(&args).map_err(ExitError::failed),
+        Command::Pkcs11Module => return hsm::child::main(),
+        Command::Node => node(&cli.config),
+        Command::Init(args) => init::init(&cli.config, &args),
+        Command::Cluster(command) => command.run(&cli.config),
+        Command::Key(command) => key(&cli.config, *command),
+        Command::Watermarks(command) => command.run(&cli.config),
+        Command::Apply(args) => args.run(&cli.config),
+        Command::Config(ConfigCommand::Check) => check_config(&cli.config),
+        Command::PackageFiles { dir } => package_files::write(&dir),
+        Command::Status(args) => status::run(&cli.config, false, args.json),
+    };
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            for (index, line) in failure.what.lines().enumerate() {
+                let start = if is_guided && index > 0 {
+                    ""
+                } else {
+                    "quorate: "
+                };
+                output::note(&format!("{start}{line}"));
+            }
+            ExitCode::from(failure.exit.code())
+        }
+    }
+}
+
+fn node(file: &Path) -> Result<(), ExitError> {
+    // An error in the configuration comes from the node itself. Another owner can be that of a directory
+    // whose volume comes late, so systemd tries again.
+    if let Ok(config) = Config::load(file) {
+        user::become_owner(&config).map_err(|error| ExitError::io(error.what))?;
+    }
+    run::node(file)
+}
+
+fn key(file: &Path, mut command: key::Command) -> Result<(), ExitError> {
+    use key::Command::{Copy, Generate, Import, Seal};
+    if matches!(command, Copy(_) | Generate(_) | Import(_) | Seal(_)) {
+        let config = Config::load(file)?;
+        command.open_files()?;
+        // No core dump may have a credential.
+        run::harden()?;
+        keys::credential::load(&config.keystores);
+        user::become_owner(&config)?;
+    }
+    command.run(file)
+}
+
+fn check_config(file: &Path) -> Result<(), ExitError> {
+    let config = Config::load(file)?;
+    if let Err(error) = &config.log.level {
+        let what = format!("{}: log.level: {error}", file.display());
+        return Err(ExitError::new(Exit::Config, what));
+    }
+    config.check_disks()?;
+    // The node must be able to open these files. Any user may check the rest.
+    user::become_owner(&config).ok();
+    if let Some(tls) = &config.signer.tls {
+        let (_, ending) = Certificate::open(tls)?.ending();
+        ending.iter().for_each(|text| output::note(text));
+    }
+    if let Some(path) = &config.audit_file {
+        AuditFile::check(path)?;
+    }
+    output::line(&format!("{} is valid", file.display()));
+    Ok(())
+}
+
+/// Runs `work` with a client of the node's admin socket.
+fn with_node<T>(
+    file: &Path,
+    work: impl AsyncFnOnce(AdminClient) -> Result<T, ExitError>,
+) -> Result<T, ExitError> {
+    let config = Config::load(file)?;
+    let client = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
+    runtime()?.block_on(work(client))
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, ExitError> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| ExitError::io(format!("cannot start the async runtime: {error}")))
+}

@@ -1,0 +1,101 @@
+//! Prints results, and asks questions at a terminal.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use node::exit::{Exit, ExitError};
+use node::input::without_secrets;
+use node::keys::password::{PASSWORD_BYTES_MAX, Password};
+use serde::Serialize;
+use tezos::typed::trim;
+use zeroize::Zeroizing;
+
+/// Prints a result to standard output. A closed pipe is not an error.
+pub(super) fn line(text: &str) {
+    writeln!(io::stdout(), "{text}").ok();
+}
+
+/// Prints a note or an error to standard error, so that scripts can read the result alone.
+pub(super) fn note(text: &str) {
+    writeln!(io::stderr(), "{}", without_secrets(text)).ok();
+}
+
+/// Prints a result as JSON.
+///
+/// # Errors
+/// Returns an error if the value has no JSON form.
+pub(super) fn json(value: &impl Serialize) -> Result<(), ExitError> {
+    let text = serde_json::to_string(value)
+        .map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
+    line(&text);
+    Ok(())
+}
+
+/// Asks the operator to confirm, unless `yes` is set.
+///
+/// # Errors
+/// Returns an error if there is no terminal, or the reply is neither `yes` nor `y`.
+pub(super) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
+    if yes {
+        return Ok(());
+    }
+    if !io::stdin().is_terminal() {
+        let what = "cannot ask for confirmation without a terminal; use `--yes`";
+        return Err(ExitError::new(Exit::Config, what));
+    }
+    let answer = ask(&format!("{question} Type yes to continue: ")).unwrap_or_default();
+    match answer.to_lowercase().as_str() {
+        "yes" | "y" => Ok(()),
+        _ => Err(ExitError::failed("canceled; nothing was changed")),
+    }
+}
+
+/// Prints warnings, then asks the operator to confirm despite them.
+///
+/// # Errors
+/// Returns the errors of [`confirm`].
+pub(super) fn confirm_despite(
+    warnings: &[String],
+    question: &str,
+    yes: bool,
+) -> Result<(), ExitError> {
+    for warning in warnings {
+        note(&format!("WARNING: {warning}"));
+    }
+    match warnings {
+        [] => confirm(question, yes),
+        _ => confirm(&format!("A baker may lose signatures. {question}"), yes),
+    }
+}
+
+/// Asks a question, and returns the typed line.
+///
+/// # Errors
+/// Returns an error if it cannot be read.
+pub(super) fn ask(question: &str) -> Result<String, ExitError> {
+    write!(io::stderr(), "{question}").ok();
+    let mut answer = String::new();
+    let bytes = io::stdin()
+        .read_line(&mut answer)
+        .map_err(|error| ExitError::io(format!("cannot read the terminal: {error}")))?;
+    match bytes {
+        0 => Err(ExitError::failed("canceled")),
+        _ => Ok(trim(&answer).to_owned()),
+    }
+}
+
+/// Asks for a password without showing it.
+///
+/// # Errors
+/// Returns an error if there is no terminal, or the password is empty or too long.
+pub(super) fn password(question: &str) -> Result<Password, ExitError> {
+    let typed = rpassword::prompt_password(question).map_err(|error| {
+        let what = format!("cannot ask for a password ({error}); use `--password-file`");
+        ExitError::new(Exit::Password, what)
+    })?;
+    let bytes = Zeroizing::new(typed.into_bytes());
+    if bytes.len() > PASSWORD_BYTES_MAX {
+        let what = format!("the password is longer than {PASSWORD_BYTES_MAX} bytes");
+        return Err(ExitError::new(Exit::Password, what));
+    }
+    Password::first_line(&bytes, "the password")
+}

@@ -1,0 +1,63 @@
+//! Waiting for a condition, with a limit.
+
+use std::time::Duration;
+
+use node::exit::ExitError;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two checks of a condition.
+pub(super) const POLL: Duration = Duration::from_millis(5);
+
+/// A point in time after which waiting is an error.
+#[derive(Clone, Copy, Debug)]
+pub struct Deadline {
+    start: Instant,
+    limit: Duration,
+}
+
+impl Deadline {
+    /// Creates a deadline this long from now.
+    pub fn after(limit: Duration) -> Self {
+        Self {
+            start: Instant::now(),
+            limit,
+        }
+    }
+
+    /// Returns the time that is left.
+    pub fn left(&self) -> Duration {
+        self.limit.saturating_sub(self.start.elapsed())
+    }
+
+    /// Returns whether no time is left.
+    pub fn passed(&self) -> bool {
+        self.left().is_zero()
+    }
+}
+
+/// Calls `check` until it succeeds, and returns its result. Its errors say what was found instead.
+///
+/// # Errors
+/// Returns an error with the last one of `check` if it has not succeeded within `limit`.
+pub async fn wait_for<T, F>(
+    what: &str,
+    limit: Duration,
+    mut check: impl FnMut() -> F,
+) -> Result<T, ExitError>
+where
+    F: Future<Output = Result<T, String>>,
+{
+    let deadline = Deadline::after(limit);
+    loop {
+        match check().await {
+            Ok(found) => return Ok(found),
+            Err(instead) if deadline.passed() => {
+                let seconds = limit.as_secs();
+                return Err(ExitError::failed(format!(
+                    "timed out after {seconds} s waiting for {what}: {instead}"
+                )));
+            }
+            Err(_) => sleep(POLL).await,
+        }
+    }
+}

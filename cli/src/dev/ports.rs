@@ -1,0 +1,118 @@
+//! The ports of nodes on one machine.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+
+use node::exit::ExitError;
+use parking_lot::Mutex;
+
+/// The ports of one node, all on 127.0.0.1.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Ports {
+    /// The signer API.
+    pub signer: u16,
+    /// The other nodes.
+    pub peers: u16,
+    /// Health and metrics.
+    pub ops: u16,
+}
+
+/// The distances between the default ports: 6732, 7101 and 7201.
+const PEERS_ABOVE_SIGNER: u16 = 369;
+const OPS_ABOVE_SIGNER: u16 = 469;
+
+/// Where to look for free ports. Linux uses higher ports for outgoing connections: one of those
+/// could take the port of a node that restarts.
+const FREE_FROM: u16 = 10_000;
+const FREE_COUNT: u16 = 19_000;
+const TRIES: usize = 200;
+
+/// The free ports that this process has chosen. The node of some of them may be stopped just now.
+static CHOSEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+
+impl Ports {
+    /// Returns the ports of `count` nodes. `first` is the signer port of the first one; 0 chooses
+    /// free ports.
+    ///
+    /// # Errors
+    /// Returns an error if `first` is too high, or no free ports are found.
+    pub fn plan(first: u16, count: u16) -> Result<Vec<Self>, ExitError> {
+        if first != 0 {
+            return Self::from(first, count).ok_or_else(|| {
+                let what = "too high: the nodes also use the ports above it";
+                ExitError::failed(format!("`--signer-port {first}` is {what}"))
+            });
+        }
+        let mut chosen = CHOSEN.lock();
+        for _ in 0..TRIES {
+            let mut random = [0; 2];
+            getrandom::fill(&mut random).map_err(ExitError::failed)?;
+            let offset = u16::from_be_bytes(random).checked_rem(FREE_COUNT);
+            let first = FREE_FROM.saturating_add(offset.unwrap_or_default());
+            let ports = Self::from(first, count).unwrap_or_default();
+            let is_free = |node: &Self| {
+                node.all().iter().all(|port| !chosen.contains(port)) && node.unavailable().is_none()
+            };
+            if !ports.is_empty() && ports.iter().all(is_free) {
+                chosen.extend(ports.iter().flat_map(Self::all));
+                return Ok(ports);
+            }
+        }
+        Err(ExitError::failed("found no free ports"))
+    }
+
+    fn from(first: u16, count: u16) -> Option<Vec<Self>> {
+        let node = |index| {
+            let signer = first.checked_add(index)?;
+            Some(Self {
+                signer,
+                peers: signer.checked_add(PEERS_ABOVE_SIGNER)?,
+                ops: signer.checked_add(OPS_ABOVE_SIGNER)?,
+            })
+        };
+        (0..count).map(node).collect()
+    }
+
+    /// Returns the first port that a node cannot listen on now, and why.
+    pub(super) fn unavailable(&self) -> Option<(u16, io::Error)> {
+        self.all().into_iter().find_map(|port| {
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+            listener.err().map(|error| (port, error))
+        })
+    }
+
+    const fn all(&self) -> [u16; 3] {
+        [self.signer, self.peers, self.ops]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_ports_are_those_of_the_configuration() {
+        let ports = Ports::plan(6732, 3).unwrap();
+        let ports = ports.iter().map(|node| (node.signer, node.peers, node.ops));
+        let expected = [(6732, 7101, 7201), (6733, 7102, 7202), (6734, 7103, 7203)];
+        assert_eq!(ports.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn the_ports_of_a_stopped_node_stay_its_own() {
+        let mut seen = BTreeSet::new();
+        for ports in (0..500).flat_map(|_| Ports::plan(0, 3).unwrap()) {
+            assert!(ports.all().iter().all(|port| seen.insert(*port)));
+        }
+    }
+
+    #[test]
+    fn a_port_without_room_above_it_is_an_error() {
+        assert_eq!(Ports::plan(65_064, 3).unwrap().len(), 3);
+        for first in [65_065, 65_535] {
+            let error = Ports::plan(first, 3).unwrap_err().to_string();
+            assert!(error.contains("`--signer-port"), "{error}");
+        }
+    }
+}

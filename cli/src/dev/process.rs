@@ -1,0 +1,227 @@
+//! One `quorate node` process, which ends with the process that started it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::future::ready;
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use node::exit::ExitError;
+use node::run::PARENT_PID;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::deadline::wait_for;
+use super::file_error;
+use super::ports::Ports;
+
+/// How many lines of a node's log an error shows.
+const LOG_LINES_SHOWN: usize = 12;
+
+/// A node that can be started, killed, paused and started again. Dropping it kills it.
+#[derive(Debug)]
+pub struct NodeProcess {
+    id: u64,
+    /// The path of `quorate`, for the next start.
+    pub program: PathBuf,
+    /// The directory that has all files of this node.
+    pub dir: PathBuf,
+    ports: Ports,
+    environment: BTreeMap<String, String>,
+    child: Option<Child>,
+}
+
+impl NodeProcess {
+    /// Describes a node without starting it. `program` is `quorate`, `dir` has the `node.toml`.
+    pub fn new(id: u64, program: &Path, dir: PathBuf, ports: Ports) -> Self {
+        Self {
+            id,
+            program: program.to_owned(),
+            dir,
+            ports,
+            environment: BTreeMap::new(),
+            child: None,
+        }
+    }
+
+    /// Adds an environment variable, from the next start on.
+    pub fn env(&mut self, name: &str, value: impl Into<String>) {
+        self.environment.insert(name.to_owned(), value.into());
+    }
+
+    /// Returns the id of the node in its cluster.
+    pub const fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the ports.
+    pub const fn ports(&self) -> Ports {
+        self.ports
+    }
+
+    /// Returns the configuration file.
+    pub fn config(&self) -> PathBuf {
+        self.dir.join("node.toml")
+    }
+
+    /// Returns the data directory.
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
+    /// Returns the log file, to which every start appends.
+    pub fn log(&self) -> PathBuf {
+        self.dir.join("node.log")
+    }
+
+    /// Returns the URL of the signer API.
+    pub fn signer_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.ports.signer)
+    }
+
+    /// Returns the URL of health and metrics.
+    pub fn ops_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.ports.ops)
+    }
+
+    /// Returns the process id, if the node is running.
+    pub fn pid(&self) -> Option<u32> {
+        self.child.as_ref().map(Child::id)
+    }
+
+    /// Runs a `quorate` command with the configuration of this node, and returns its output.
+    ///
+    /// # Errors
+    /// Returns an error if the command cannot be started or fails.
+    pub async fn run(&self, arguments: &[&str]) -> Result<String, ExitError> {
+        let output = tokio::process::Command::new(&self.program)
+            .args(arguments)
+            .arg("--config")
+            .arg(self.config())
+            .env(PARENT_PID, std::process::id().to_string())
+            .stdin(Stdio::null())
+            // Ctrl-C is for `quorate dev`, which then kills this process.
+            .process_group(0)
+            .kill_on_drop(true)
+            .output()
+            .await
+            .map_err(file_error(&self.program))?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+        }
+        let error = String::from_utf8_lossy(&output.stderr);
+        Err(ExitError::failed(format!(
+            "`quorate {}` failed on node {} with {}:\n{}",
+            arguments.join(" "),
+            self.id,
+            output.status,
+            error.trim()
+        )))
+    }
+
+    /// Starts the node. The kernel kills it when the calling thread ends.
+    ///
+    /// # Errors
+    /// Returns an error if the log file or the program cannot be opened.
+    pub fn start(&mut self) -> Result<(), ExitError> {
+        let log = self.log();
+        let out = OpenOptions::new().create(true).append(true).open(&log);
+        let out = out.map_err(file_error(&log))?;
+        let errors = out.try_clone().map_err(file_error(&log))?;
+        let child = Command::new(&self.program)
+            .args(["node", "--config"])
+            .arg(self.config())
+            .envs(&self.environment)
+            .env(PARENT_PID, std::process::id().to_string())
+            .stdin(Stdio::null())
+            .stdout(out)
+            .stderr(errors)
+            .process_group(0)
+            .spawn()
+            .map_err(file_error(&self.program))?;
+        self.child = Some(child);
+        Ok(())
+    }
+
+    /// Sends a signal.
+    ///
+    /// # Errors
+    /// Returns an error if the node is not running.
+    pub fn signal(&self, signal: Signal) -> Result<(), ExitError> {
+        let child = self.child.as_ref();
+        let child = child.ok_or_else(|| self.error(&io::ErrorKind::NotFound.into()))?;
+        kill_process(Pid::from_child(child), signal).map_err(|error| self.error(&error.into()))
+    }
+
+    /// Kills the node and waits until it has ended. Does nothing if it is not running.
+    ///
+    /// # Errors
+    /// Returns an error if the system cannot kill it.
+    pub fn kill(&mut self) -> Result<(), ExitError> {
+        let Some(mut child) = self.child.take() else {
+            return Ok(());
+        };
+        let ended = child.kill().and_then(|()| child.wait());
+        ended.map(drop).map_err(|error| self.error(&error))
+    }
+
+    /// Returns the exit status if the node has ended since it was started.
+    ///
+    /// # Errors
+    /// Returns an error if the system cannot tell.
+    pub fn ended(&mut self) -> Result<Option<ExitStatus>, ExitError> {
+        let Some(child) = &mut self.child else {
+            return Ok(None);
+        };
+        let status = child.try_wait().map_err(|error| self.error(&error))?;
+        if status.is_some() {
+            self.child = None;
+        }
+        Ok(status)
+    }
+
+    /// Waits until the node has ended.
+    ///
+    /// # Errors
+    /// Returns an error if it still runs after `limit`.
+    pub async fn wait_ended(&mut self, limit: Duration) -> Result<ExitStatus, ExitError> {
+        let what = format!("node {} to end", self.id);
+        wait_for(&what, limit, || {
+            let ended = self.ended().map_err(|error| error.to_string());
+            ready(ended.and_then(|status| status.ok_or_else(|| "it still runs".to_owned())))
+        })
+        .await
+    }
+
+    /// Checks that the node has not ended since it was started.
+    ///
+    /// # Errors
+    /// Returns an error with the exit status and the last lines of the log if it has.
+    pub fn check_running(&mut self) -> Result<(), ExitError> {
+        let Some(status) = self.ended()? else {
+            return Ok(());
+        };
+        let log = fs::read_to_string(self.log()).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        let shown = lines.len().saturating_sub(LOG_LINES_SHOWN);
+        Err(ExitError::failed(format!(
+            "node {} ended with {status}; its log is {}:\n{}",
+            self.id,
+            self.log().display(),
+            lines.get(shown..).unwrap_or_default().join("\n")
+        )))
+    }
+
+    fn error(&self, error: &io::Error) -> ExitError {
+        ExitError::failed(format!("node {}: {error}", self.id))
+    }
+}
+
+impl Drop for NodeProcess {
+    fn drop(&mut self) {
+        // If this fails, the kernel kills the node when this thread ends.
+        drop(self.kill());
+    }
+}

@@ -1,0 +1,102 @@
+//! Formats policies and their changes, for an operator to read before they confirm.
+
+use std::fmt::Display;
+
+use node::admin::KeyPolicyReport;
+use raft_store::command::{Edit, Enrollment};
+use raft_store::state::{Chains, KeyRole, SignatureMode};
+
+/// Formats a policy, one setting per line.
+pub fn policy(policy: &KeyPolicyReport) -> Vec<String> {
+    let settings = settings(policy).into_iter();
+    settings
+        .map(|(name, value)| format!("  {name}: {value}"))
+        .collect()
+}
+
+/// Formats an enrollment: the key, its policy, and the levels that it closes.
+pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
+    let key = &enrollment.public_key;
+    let mut lines = vec![format!("enroll {} ({key})", key.hash())];
+    lines.extend(policy(&enrollment.into()));
+    for import in &enrollment.imports {
+        let kind = import
+            .kind
+            .map_or_else(|| "all kinds".to_owned(), |kind| kind.to_string());
+        let round = import
+            .round
+            .map_or_else(String::new, |round| format!(" round {round}"));
+        lines.push(format!(
+            "  closed: {} {kind} up to level {}{round}",
+            import.chain, import.level
+        ));
+    }
+    lines
+}
+
+/// Formats what an edit changes, as `old -> new`.
+pub fn edit(now: &KeyPolicyReport, edit: &Edit) -> Vec<String> {
+    let edit = edit.clone();
+    let edited = KeyPolicyReport {
+        role: edit.role.unwrap_or(now.role),
+        signatures: edit.signatures.unwrap_or(now.signatures),
+        kinds: edit.kinds.unwrap_or_else(|| now.kinds.clone()),
+        operations: edit.operations.unwrap_or_else(|| now.operations.clone()),
+        ballots: edit.ballots.unwrap_or_else(|| now.ballots.clone()),
+        chains: edit.chains.unwrap_or_else(|| now.chains.clone()),
+        authorized_keys: edit
+            .authorized_keys
+            .unwrap_or_else(|| now.authorized_keys.clone()),
+        ..now.clone()
+    };
+    let pairs = settings(now).into_iter().zip(settings(&edited));
+    let mut lines: Vec<String> = pairs
+        .filter(|(old, new)| old != new)
+        .map(|((name, old), (_, new))| format!("  {name}: {old} -> {new}"))
+        .collect();
+    if edited.signatures != now.signatures {
+        lines.push("  each high watermark moves up one level".to_owned());
+    }
+    lines
+}
+
+/// Returns the settings of a policy by the names that options and `keys.toml` use.
+fn settings(policy: &KeyPolicyReport) -> [(&'static str, String); 7] {
+    let role = match policy.role {
+        KeyRole::Baker => "baker",
+        KeyRole::Consensus => "consensus",
+        KeyRole::Companion => "companion",
+    };
+    let signatures = match policy.signatures {
+        SignatureMode::Deterministic => "deterministic",
+        SignatureMode::Recorded => "recorded",
+    };
+    let chains = match &policy.chains {
+        Chains::Any { first_level } => format!("any, from level {first_level}"),
+        Chains::Listed(chains) => {
+            let chains = chains.iter();
+            list(chains.map(|(chain, level)| format!("{chain} from level {level}")))
+        }
+    };
+    let authorized_keys = match policy.authorized_keys.is_empty() {
+        true => "none (requests need no signature)".to_owned(),
+        false => list(policy.authorized_keys.iter().map(tezos::PublicKey::hash)),
+    };
+    [
+        ("role", role.to_owned()),
+        ("chains", chains),
+        ("kinds", list(&policy.kinds)),
+        ("operations", list(&policy.operations)),
+        ("ballots", list(&policy.ballots)),
+        ("authorized keys", authorized_keys),
+        ("signatures", signatures.to_owned()),
+    ]
+}
+
+fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    match items.is_empty() {
+        true => "none".to_owned(),
+        false => items.join(", "),
+    }
+}

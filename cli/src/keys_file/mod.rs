@@ -1,0 +1,136 @@
+//! Reads `keys.toml`, the file for `quorate key apply`.
+
+pub mod describe;
+pub mod plan;
+pub mod warnings;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use node::input;
+use raft_store::command::{Edit, Enrollment};
+use raft_store::state::{Chains, KeyRole, SignatureMode};
+use serde::Deserialize;
+use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
+
+use crate::migrate::{all, highest};
+
+/// A key as the file declares it. A setting that the file leaves out has its default.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct DeclaredKey {
+    /// Whether the key may sign.
+    pub enabled: bool,
+    /// The key and its policy.
+    pub enrollment: Enrollment,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    key: Vec<RawKey>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawKey {
+    public_key: PublicKey,
+    enabled: Option<bool>,
+    role: Option<KeyRole>,
+    #[serde(alias = "release")]
+    signatures: Option<SignatureMode>,
+    kinds: Option<BTreeSet<Kind>>,
+    operations: Option<BTreeSet<OperationName>>,
+    #[serde(alias = "votes")]
+    ballots: Option<BTreeSet<Ballot>>,
+    /// A chain can be written in several ways, so it may be here twice.
+    #[serde(default)]
+    chains: BTreeMap<String, Level>,
+    any_chain_from: Option<Level>,
+    #[serde(alias = "authorized")]
+    authorized_keys: Option<Vec<PublicKey>>,
+}
+
+/// Reads a `keys.toml`.
+///
+/// # Errors
+/// Returns all errors, one per line: invalid TOML, an unknown setting, a key twice, a key without
+/// chains.
+pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
+    let file: File = toml::from_str(text).map_err(|error| {
+        // The library would print the line, which may be a secret.
+        let before = error.span().and_then(|span| text.get(..span.start));
+        let line = before.unwrap_or_default().split('\n').count();
+        let odd = input::odd_character(text, &error);
+        format!(
+            "line {line}: {}",
+            odd.unwrap_or_else(|| error.message().to_owned())
+        )
+    })?;
+    let mut seen = BTreeSet::new();
+    all(file.key.into_iter().map(|raw| {
+        let hash = raw.public_key.hash();
+        if !seen.insert(hash) {
+            return Err(format!("{hash} is declared twice; remove one [[key]]"));
+        }
+        check(raw).map_err(|error| format!("{hash}: {error}"))
+    }))
+}
+
+/// Returns the enrollment of a new key on these chains. A setting that `policy` leaves out has its
+/// default.
+pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enrollment {
+    let role = policy.role.unwrap_or(KeyRole::Baker);
+    let kinds = policy.kinds.unwrap_or_else(|| match role {
+        KeyRole::Companion => BTreeSet::from([Kind::Attestation]),
+        KeyRole::Baker | KeyRole::Consensus => Kind::ALL.iter().copied().collect(),
+    });
+    Enrollment {
+        generation: 0,
+        public_key,
+        role,
+        signatures: policy.signatures.unwrap_or(SignatureMode::Recorded),
+        kinds,
+        operations: policy.operations.unwrap_or_default(),
+        ballots: policy.ballots.unwrap_or_default(),
+        chains,
+        authorized_keys: policy.authorized_keys.unwrap_or_default(),
+        imports: Vec::new(),
+    }
+}
+
+fn check(raw: RawKey) -> Result<DeclaredKey, String> {
+    let listed = all(raw.chains.iter().map(|(name, level)| {
+        let chain = name.parse::<ChainId>();
+        Ok((chain.map_err(|error| format!("{name}: {error}"))?, *level))
+    }))?;
+    let chains = match (raw.any_chain_from, raw.chains.is_empty()) {
+        (None, false) if raw.chains.values().any(|level| *level == Level::ZERO) => {
+            return Err(
+                "0 is not a first level; write chains = { NetX... = LEVEL } with a level above \
+                 everything that was signed with the key"
+                    .into(),
+            );
+        }
+        (None, false) => Chains::Listed(highest(listed)),
+        (Some(first_level), true) => Chains::Any { first_level },
+        (None, true) => {
+            return Err(
+                "no chain; write chains = { NetX... = LEVEL }, the first level to sign".into(),
+            );
+        }
+        (Some(_), false) => return Err("both chains and any_chain_from are set; remove one".into()),
+    };
+    let policy = Edit {
+        role: raw.role,
+        signatures: raw.signatures,
+        kinds: raw.kinds,
+        operations: raw.operations,
+        ballots: raw.ballots,
+        chains: None,
+        authorized_keys: raw.authorized_keys,
+    };
+    Ok(DeclaredKey {
+        enabled: raw.enabled.unwrap_or(true),
+        enrollment: enrollment(raw.public_key, chains, policy),
+    })
+}

@@ -1,0 +1,125 @@
+//! Finds changes of keys that are allowed, but cost a baker signatures.
+
+use node::admin::KeyReports;
+use raft_store::command::OperatorCommand;
+use raft_store::state::{EnrolledKey, KeyRole, State};
+use tezos::{Curve, Kind, OperationName};
+
+use super::plan;
+
+/// Says which bakers would lose signatures after these commands, and not before.
+pub fn of<'a>(
+    now: &KeyReports,
+    commands: impl IntoIterator<Item = &'a OperatorCommand>,
+) -> Vec<String> {
+    let all = |state: &State| {
+        let enabled: Vec<_> = state.keys.values().filter(|key| key.enabled).collect();
+        [
+            missing_companions(&enabled),
+            other_authorized_keys(&enabled),
+            half_ballots(&enabled),
+            dropped_chains(now, state),
+        ]
+        .concat()
+    };
+    let mut state = plan::state(now);
+    let before = all(&state);
+    for command in commands {
+        plan::apply(&mut state, command);
+    }
+    let mut after = all(&state);
+    after.retain(|warning| !before.contains(warning));
+    after
+}
+
+/// octez asks the companion key for a second signature if an attestation has DAL content. Without it, the whole
+/// attestation is lost. Only the chain knows which keys belong together, so this counts them.
+fn missing_companions(keys: &[&EnrolledKey]) -> Vec<String> {
+    let attest = keys.iter().copied().filter(|key| {
+        key.public_key.curve() == Curve::Bls12_381 && key.kinds.contains(&Kind::Attestation)
+    });
+    let (companions, others): (Vec<_>, Vec<_>) =
+        attest.partition(|key| key.role == KeyRole::Companion);
+    if companions.len() >= others.len() {
+        return Vec::new();
+    }
+    let which = match companions.is_empty() {
+        true => names(&others),
+        false => format!("one of {}", names(&others)),
+    };
+    vec![format!(
+        "no companion key is enrolled for {which}. Without it, a tz4 baker loses most attestations. Import it too, \
+         and enroll both keys together: `quorate key enroll KEY --companion tz4...`. If KEY is already enrolled, run \
+         `quorate key enroll tz4... --role companion --chain CHAIN=LEVEL`, with the level after the last one that the \
+         old signer has signed"
+    )]
+}
+
+/// octez gets one list of authorized keys for all keys, and signs its requests with the first one in its wallet.
+fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
+    let (without, with): (Vec<_>, Vec<_>) = keys
+        .iter()
+        .copied()
+        .partition(|key| key.authorized_keys.is_empty());
+    let Some(first) = with.first() else {
+        return Vec::new();
+    };
+    let mut warnings = Vec::new();
+    if !without.is_empty() {
+        warnings.push(format!(
+            "some keys have authorized keys, but not {}. octez gets one list for the whole cluster, so a baker stops \
+             if its wallet has no authorized key. Give each baker one: `quorate key edit KEY --authorized-key \
+             PUBLIC_KEY`",
+            names(&without)
+        ));
+    }
+    let has_all = |one: &EnrolledKey, other: &EnrolledKey| {
+        let mut clients = other.authorized_keys.iter();
+        clients.all(|client| one.authorized_keys.contains(client))
+    };
+    if !with
+        .iter()
+        .all(|key| has_all(key, first) && has_all(first, key))
+    {
+        warnings.push(format!(
+            "{} have different authorized keys. octez signs all requests with the first one in its wallet, so give \
+             the same ones to all keys of one baker",
+            names(&with)
+        ));
+    }
+    warnings
+}
+
+fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
+    let half = keys
+        .iter()
+        .filter(|key| key.operations.contains(&OperationName::Ballot) == key.ballots.is_empty());
+    let advice = "it needs both `--operation ballot` and `--ballot yay,nay,pass`";
+    half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash()))
+        .collect()
+}
+
+fn dropped_chains(now: &KeyReports, state: &State) -> Vec<String> {
+    let active = now
+        .keys
+        .iter()
+        .flat_map(|key| key.active_chains.iter().map(move |chain| (key, *chain)));
+    let dropped = active.filter_map(|(report, chain)| {
+        let key = report.public_key_hash;
+        let level = report.enrolled.as_ref()?.chains.first_level(chain)?;
+        let is_dropped = state.keys.get(&key)?.chains.first_level(chain).is_none();
+        is_dropped.then(|| {
+            format!(
+                "{key} has signed on {chain} in the last hour, and its baker there stops now. To keep this chain, \
+                 list it too: `--chain {chain}={}`",
+                level.get().max(1)
+            )
+        })
+    });
+    dropped.collect()
+}
+
+fn names(keys: &[&EnrolledKey]) -> String {
+    let names = keys.iter().map(|key| key.public_key.hash().to_string());
+    names.collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,12 @@
+//! The program `quorate`: its command line, and the operator's tools. The signer itself is the crate `node`,
+//! which imports nothing from here.
+
+pub mod commands;
+pub mod dev;
+mod keys_file;
+mod migrate;
+mod path_argument;
+pub mod recovery;
+#[cfg(test)]
+#[path = "../../tests/releases.rs"]
+mod releases;

@@ -1,0 +1,278 @@
+//! Recovers the keys of a cluster that lost its majority.
+//!
+//! A new cluster knows no keys, so it signs nothing. Each key is enrolled with a first level above
+//! everything that the old cluster may have signed: the highest level in the backups, on the disks
+//! that survived, and of the chain, plus a margin.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hex::FromHex as _;
+use node::admin::{ExportedKey, WatermarkExport};
+use node::exit::{Exit, ExitError};
+use openraft::storage::RaftLogReader as _;
+use raft_store::audit::Auditor;
+use raft_store::command::Enrollment;
+use raft_store::data_dir::DataDir;
+use raft_store::identity::ClusterState;
+use raft_store::lost_cluster::{LostCluster, LostNode};
+use raft_store::member::Member;
+use raft_store::mutant::{self, Mutant};
+use raft_store::rules;
+use raft_store::state::Chains;
+use raft_store::state_machine::StateMachine;
+use raft_store::types::EntryPayload;
+use tezos::{ChainId, Level, PublicKeyHash};
+
+/// What is known of the old cluster.
+#[derive(Debug)]
+pub struct OldCluster {
+    /// Its id, in hexadecimal.
+    pub(crate) id: String,
+    /// When the newest backup was made, in seconds since 1970.
+    pub(crate) at_s: u64,
+    /// Its voters.
+    pub(crate) voters: BTreeMap<u64, Member>,
+    /// The nodes that may return and sign, by cluster: its own, and those that it knew of.
+    pub lost: BTreeMap<[u8; 16], LostCluster>,
+    /// The voters whose disks survived.
+    pub(crate) disks: BTreeSet<u64>,
+    /// The newest policy of each key.
+    pub(crate) keys: BTreeMap<PublicKeyHash, ExportedKey>,
+    /// The highest level that each key may have signed on each chain.
+    highest: BTreeMap<(PublicKeyHash, ChainId), Level>,
+}
+
+/// The default of [`FirstLevels::margin`].
+pub const MARGIN: u32 = 100;
+
+/// Which levels the new cluster leaves out.
+#[derive(Clone, Debug)]
+pub struct FirstLevels {
+    /// The current level of each chain.
+    pub heads: BTreeMap<ChainId, Level>,
+    /// The first levels that an operator has set, by chain.
+    pub given: Vec<(ChainId, Level)>,
+    /// The number of levels to leave out above the highest known one.
+    pub margin: u32,
+}
+
+/// Exports the watermarks on the disk of a node that is stopped permanently. It applies all entries of
+/// the log, also those that may not be committed: a watermark that is too high is safe.
+///
+/// # Errors
+/// Returns an error if the node was in no cluster, or the disk is damaged.
+pub async fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
+    let damaged = |error: std::io::Error| ExitError::new(Exit::Damaged, error);
+    let ClusterState::Bound(binding) = data_dir.cluster() else {
+        let path = data_dir.path().display();
+        let what = format!("{path}: this node was in no cluster");
+        return Err(ExitError::failed(what));
+    };
+    let mut log = data_dir.open_store(&Auditor::default())?;
+    let machine = StateMachine::open(log.clone()).map_err(damaged)?;
+    let (mut state, mut applied) = {
+        let reader = machine.reader();
+        let state = reader.state();
+        (state.clone(), state.applied().map_or(0, |id| id.index))
+    };
+    let next = applied.saturating_add(1);
+    for entry in log.try_get_log_entries(next..).await.map_err(damaged)? {
+        applied = entry.log_id.index;
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Normal(proposal) => drop(rules::apply(&mut state, &proposal)),
+            EntryPayload::Membership(membership) => {
+                rules::apply_membership(&mut state, &membership);
+            }
+        }
+    }
+    let (cluster, peers) = ((binding.cluster_id, binding.me), data_dir.peer_records());
+    Ok(WatermarkExport {
+        from_disk: true,
+        ..WatermarkExport::of(&state, applied, cluster, peers)
+    })
+}
+
+impl OldCluster {
+    /// Combines backups and exports of disks.
+    ///
+    /// # Errors
+    /// Returns an error if there is none, or if they are of different clusters.
+    pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self, ExitError> {
+        exports.sort_by_key(|export| export.applied);
+        let Some(newest) = exports.last() else {
+            return Err(ExitError::new(
+                Exit::Config,
+                "no backup; use `--watermarks`",
+            ));
+        };
+        let mut others = exports.iter();
+        if let Some(other) = others.find(|other| other.cluster_id != newest.cluster_id) {
+            return Err(ExitError::failed(format!(
+                "the backups are of two clusters, {} and {}; recover one after the other",
+                newest.cluster_id, other.cluster_id
+            )));
+        }
+        let disks = exports.iter().filter(|one| one.from_disk);
+        let mut old = Self {
+            id: newest.cluster_id.clone(),
+            at_s: newest.at_s,
+            voters: newest.voters.clone(),
+            lost: lost_clusters(newest)?,
+            disks: disks.map(|one| one.node).collect(),
+            keys: BTreeMap::new(),
+            highest: BTreeMap::new(),
+        };
+        // The disk of a removed node does not count.
+        old.disks.retain(|id| old.voters.contains_key(id));
+        for key in exports.into_iter().flat_map(|export| export.keys) {
+            old.add(key);
+        }
+        Ok(old)
+    }
+
+    /// Adds a key of an export. A later export replaces the policy, but the highest level counts.
+    fn add(&mut self, key: ExportedKey) {
+        let hash = key.public_key_hash;
+        let watermarks = key.policy.watermarks.iter();
+        let mut levels: Vec<_> = watermarks
+            .map(|watermark| (watermark.chain, watermark.level))
+            .collect();
+        if let Chains::Listed(listed) = &key.policy.chains {
+            levels.extend(listed.iter().map(|(chain, level)| (*chain, *level)));
+        }
+        for (chain, level) in levels {
+            let highest = self.highest.entry((hash, chain)).or_insert(level);
+            *highest = level.max(*highest);
+        }
+        self.keys.insert(hash, key);
+    }
+
+    /// Returns the highest level that a key may have signed on each chain.
+    fn levels(&self, key: PublicKeyHash) -> impl Iterator<Item = (ChainId, Level)> {
+        let levels = self.highest.iter().filter(move |((of, _), _)| *of == key);
+        levels.map(|((_, chain), level)| (*chain, *level))
+    }
+
+    /// Returns the enrollments of all keys that were enabled.
+    ///
+    /// # Errors
+    /// Returns an error if the current level of a chain is unknown.
+    pub fn enrollments(&self, mut first: FirstLevels) -> Result<Vec<Enrollment>, ExitError> {
+        if mutant::active(Mutant::RecoveredFromBackup) {
+            first.margin = 0;
+            first
+                .heads
+                .values_mut()
+                .for_each(|head| *head = Level::ZERO);
+        }
+        let enabled = self.keys.iter().filter(|(_, key)| key.policy.enabled);
+        let enrollments = enabled.map(|(hash, key)| {
+            let chains = match &key.policy.chains {
+                Chains::Any { .. } if first.heads.is_empty() && first.given.is_empty() => {
+                    let what = "the current level is unknown; use `--head` or `--first-level`";
+                    return Err(ExitError::new(Exit::Config, what));
+                }
+                Chains::Any { .. } => {
+                    let known = self.levels(*hash).map(|(_, level)| level);
+                    let highest = known.chain(first.heads.values().copied()).max();
+                    let above = first.above(highest.unwrap_or(Level::ZERO))?;
+                    let given = first.given.iter().map(|(_, level)| *level);
+                    let first_level = given.fold(above, Ord::max);
+                    Chains::Any { first_level }
+                }
+                Chains::Listed(listed) => {
+                    let levels = listed.keys().map(|chain| {
+                        let known = self.highest.get(&(*hash, *chain)).copied();
+                        Ok((*chain, first.on(*chain, known)?))
+                    });
+                    Chains::Listed(levels.collect::<Result<_, ExitError>>()?)
+                }
+            };
+            let policy = key.policy.clone();
+            Ok(Enrollment {
+                generation: 0,
+                public_key: key.public_key.clone(),
+                role: policy.role,
+                signatures: policy.signatures,
+                kinds: policy.kinds,
+                operations: policy.operations,
+                ballots: policy.ballots,
+                chains,
+                authorized_keys: policy.authorized_keys,
+                imports: Vec::new(),
+            })
+        });
+        enrollments.collect()
+    }
+
+    /// Checks that a key which is enrolled already does not sign up to the highest level in the
+    /// exports.
+    ///
+    /// # Errors
+    /// Returns an error that names the level.
+    pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<(), ExitError> {
+        let mut levels = self.levels(key);
+        let is_too_low = |(chain, level): &(ChainId, Level)| {
+            let first = chains.first_level(*chain);
+            first.is_some_and(|first| first <= *level)
+        };
+        match levels.find(is_too_low) {
+            None => Ok(()),
+            Some((chain, level)) => Err(ExitError::failed(format!(
+                "{key} is enrolled already, and may sign again what the old cluster has signed on \
+                 {chain}, up to level {level}; run `quorate key disable {key}`, then this command again"
+            ))),
+        }
+    }
+}
+
+fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>, ExitError> {
+    let own = backup.voters.iter();
+    let own = own.map(|(id, member)| (&backup.cluster_id, *id, member.clone()));
+    let earlier = backup.old_nodes.iter().map(|node| {
+        let (address, fingerprint) = (node.address.clone(), node.fingerprint);
+        let member = Member {
+            address,
+            fingerprint,
+        };
+        (&node.cluster_id, node.id, member)
+    });
+    let mut lost = BTreeMap::<_, LostCluster>::new();
+    for (cluster, id, member) in own.chain(earlier) {
+        let cluster = <[u8; 16]>::from_hex(cluster).map_err(|_invalid| {
+            ExitError::failed(format!("{cluster:?} in the backup is no id of a cluster"))
+        })?;
+        let stopped = false;
+        let nodes = &mut lost.entry(cluster).or_default().nodes;
+        nodes.insert(id, LostNode { member, stopped });
+    }
+    Ok(lost)
+}
+
+impl FirstLevels {
+    /// Returns the first level on a chain. `known` is the highest level of the old cluster.
+    fn on(&self, chain: ChainId, known: Option<Level>) -> Result<Level, ExitError> {
+        let given = self.given.iter().filter(|(on, _)| *on == chain);
+        let given = given.map(|(_, level)| *level).max();
+        let head = self.heads.get(&chain).copied();
+        if head.or(given).is_none() {
+            return Err(ExitError::new(
+                Exit::Config,
+                format!(
+                    "the current level of {chain} is unknown; use `--head {chain}=URL` with the address of \
+                     an octez-node, or `--first-level {chain}=LEVEL`"
+                ),
+            ));
+        }
+        let above = known.max(head).map(|level| self.above(level)).transpose()?;
+        Ok(above.max(given).unwrap_or(Level::MAX))
+    }
+
+    /// Returns the first level above `level` and the margin.
+    fn above(&self, level: Level) -> Result<Level, ExitError> {
+        let above = level.get().checked_add(self.margin).and_then(Level::new);
+        let above = above.and_then(Level::next);
+        above.ok_or_else(|| ExitError::failed(format!("no level is {} above {level}", self.margin)))
+    }
+}

@@ -1,7 +1,0 @@
-//! The binary `quorate`.
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    node::cli::main()
-}
