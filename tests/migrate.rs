@@ -262,7 +262,7 @@ async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
             let [one] = &watermarks.keys[..] else {
                 panic!("{text}")
             };
-            let [watermark] = &one.policy.watermarks[..] else {
+            let [watermark] = &one.enrolled.watermarks[..] else {
                 panic!("{text}")
             };
             assert_eq!(

@@ -3,8 +3,8 @@
 
 pub mod commands;
 pub mod dev;
-mod keys_file;
-mod migrate;
+pub mod keys_file;
+pub mod migrate;
 mod path_argument;
 pub mod recovery;
 #[cfg(test)]

@@ -18,7 +18,7 @@ use raft_store::lost_cluster::{LostCluster, LostNode};
 use raft_store::member::Member;
 use raft_store::mutant::{self, Mutant};
 use raft_store::rules;
-use raft_store::state::Chains;
+use raft_store::state::{Chains, Policy};
 use raft_store::state_machine::StateMachine;
 use raft_store::types::EntryPayload;
 use tezos::{ChainId, Level, PublicKeyHash};
@@ -134,11 +134,11 @@ impl OldCluster {
     /// Adds a key of an export. A later export replaces the policy, but the highest level counts.
     fn add(&mut self, key: ExportedKey) {
         let hash = key.public_key_hash;
-        let watermarks = key.policy.watermarks.iter();
+        let watermarks = key.enrolled.watermarks.iter();
         let mut levels: Vec<_> = watermarks
             .map(|watermark| (watermark.chain, watermark.level))
             .collect();
-        if let Chains::Listed(listed) = &key.policy.chains {
+        if let Chains::Listed(listed) = &key.enrolled.policy.chains {
             levels.extend(listed.iter().map(|(chain, level)| (*chain, *level)));
         }
         for (chain, level) in levels {
@@ -166,9 +166,9 @@ impl OldCluster {
                 .values_mut()
                 .for_each(|head| *head = Level::ZERO);
         }
-        let enabled = self.keys.iter().filter(|(_, key)| key.policy.enabled);
+        let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
         let enrollments = enabled.map(|(hash, key)| {
-            let chains = match &key.policy.chains {
+            let chains = match &key.enrolled.policy.chains {
                 Chains::Any { .. } if first.heads.is_empty() && first.given.is_empty() => {
                     let what = "the current level is unknown; use `--head` or `--first-level`";
                     return Err(ExitError::new(Exit::Config, what));
@@ -189,17 +189,13 @@ impl OldCluster {
                     Chains::Listed(levels.collect::<Result<_, ExitError>>()?)
                 }
             };
-            let policy = key.policy.clone();
             Ok(Enrollment {
                 generation: 0,
                 public_key: key.public_key.clone(),
-                role: policy.role,
-                signatures: policy.signatures,
-                kinds: policy.kinds,
-                operations: policy.operations,
-                ballots: policy.ballots,
-                chains,
-                authorized_keys: policy.authorized_keys,
+                policy: Policy {
+                    chains,
+                    ..key.enrolled.policy.clone()
+                },
                 imports: Vec::new(),
             })
         });

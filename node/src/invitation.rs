@@ -18,7 +18,7 @@ pub struct Invitation {
     /// What a guest must know.
     pub code: Code,
     /// When it ends, in seconds since 1970.
-    pub(crate) ends_at_s: u64,
+    pub ends_at_s: u64,
     /// The nodes that the guests replace. If there are none, two guests are added.
     pub replaces: BTreeSet<u64>,
     /// The guests that have arrived.

@@ -23,6 +23,7 @@ pub mod peers;
 pub mod power;
 pub mod problems;
 #[cfg(test)]
+#[expect(dead_code, reason = "the tests of the commands use the rest")]
 #[path = "../../tests/releases.rs"]
 mod releases;
 pub mod reply;

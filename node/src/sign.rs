@@ -18,6 +18,7 @@
 mod client;
 mod context;
 mod forward;
+mod key_holder;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -25,8 +26,6 @@ pub(crate) mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use raft_store::command::Refusal;
 use raft_store::mutant::{self, Mutant};
 use raft_store::policy::{self, AllowedConsensus, AllowedOther, PolicyDecision};
@@ -40,9 +39,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Admission;
 use crate::chain_head::ChainHead;
-use crate::cluster::{Cluster, Forwarded, KeyHolder, StateCheck};
+use crate::cluster::{Cluster, StateCheck};
 use crate::config::{Limits, Times};
-use crate::keys::{KeyStatus, Keyring, SignError, Signer};
+use crate::keys::{Keyring, SignError, Signer};
 use crate::metrics::{Metrics, Stage, Via};
 use crate::reply::{Failed, Reply};
 use crate::request::SignerRequest;
@@ -349,7 +348,7 @@ impl SignPath {
             if recorded.is_some() {
                 return Ok(());
             }
-            key.signatures
+            key.policy.signatures
         };
         self.signer(mode, context).map(drop)
     }
@@ -383,22 +382,6 @@ impl SignPath {
 
     fn count(&self, context: &RequestContext<'_>, reply: &Reply, via: Via) {
         context.count(reply, via, &self.replica.state(), &self.metrics);
-    }
-}
-
-impl KeyHolder for SignPath {
-    fn sign(
-        self: Arc<Self>,
-        request: SignerRequest,
-        forwarded: Option<Forwarded>,
-    ) -> BoxFuture<'static, Reply> {
-        let sender = forwarded.map_or_else(Sender::default, |it| Sender::Node(it.from));
-        let within = forwarded.map_or(self.deadline, |it| it.remaining.min(self.deadline));
-        async move { self.run(request, sender, within).await }.boxed()
-    }
-
-    fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus> {
-        self.keyring.status(keys, Some(&self.replica.state()))
     }
 }
 

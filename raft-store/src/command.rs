@@ -3,6 +3,7 @@
 //! Nodes propose [`Advance`], [`Record`] and [`PermitRequest`] for signing requests, and
 //! [`OperatorCommand`] for operators. bincode goes by position: only append variants here.
 
+mod key;
 mod outcome;
 
 use std::collections::BTreeSet;
@@ -12,14 +13,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tezos::message::ConsensusMessage;
 use tezos::{
     Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash,
-    Round, Signature,
+    Signature,
 };
 
+pub use key::{Edit, Enrollment, ImportedWatermark};
 pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
 
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
-use crate::state::{Chains, KeyRole, SignatureMode};
 
 /// The newest format of entries that this version reads and applies.
 pub const FORMAT: u16 = 2;
@@ -158,65 +159,6 @@ pub enum OperatorCommand {
         /// Up to which levels its nodes have signed. These levels are closed in this cluster too.
         signed: Vec<(PublicKeyHash, ChainId, Level)>,
     },
-}
-
-/// A key to enroll, with its policy and with what another signer may have signed. That is one
-/// entry, because two could be committed in the other order.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct Enrollment {
-    /// The generation of the key, 0 for a new one.
-    pub generation: u64,
-    /// The public key.
-    pub public_key: PublicKey,
-    /// How the baker uses the key.
-    pub role: KeyRole,
-    /// When a signature may be released.
-    pub signatures: SignatureMode,
-    /// The kinds of consensus messages that it may sign.
-    pub kinds: BTreeSet<Kind>,
-    /// The operations that it may sign.
-    pub operations: BTreeSet<OperationName>,
-    /// The ballots that it may cast.
-    pub ballots: BTreeSet<Ballot>,
-    /// The chains that it may sign on, each with the first level.
-    pub chains: Chains,
-    /// The keys that may sign requests, at most [`AUTHORIZED_KEYS_MAX`]. If there are none, requests
-    /// need no signature.
-    pub authorized_keys: Vec<PublicKey>,
-    /// The watermarks of the previous signer, at most [`IMPORTS_MAX`].
-    pub imports: Vec<ImportedWatermark>,
-}
-
-/// The highest level and round that another signer may have signed.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct ImportedWatermark {
-    /// The chain.
-    pub chain: ChainId,
-    /// One kind, or all if there is none.
-    pub kind: Option<Kind>,
-    /// The level.
-    pub level: Level,
-    /// The round, or all rounds of the level if there is none.
-    pub round: Option<Round>,
-}
-
-/// Changes to the policy of a key. What is `None` stays.
-///
-/// A first level may go down, but stays above every high watermark. A new signature mode first
-/// closes one more level above each watermark.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(deny_unknown_fields)]
-#[expect(missing_docs, reason = "the fields are those of `Enrollment`")]
-pub struct Edit {
-    pub role: Option<KeyRole>,
-    pub signatures: Option<SignatureMode>,
-    pub kinds: Option<BTreeSet<Kind>>,
-    pub operations: Option<BTreeSet<OperationName>>,
-    pub ballots: Option<BTreeSet<Ballot>>,
-    pub chains: Option<Chains>,
-    pub authorized_keys: Option<Vec<PublicKey>>,
 }
 
 impl Proposal {

@@ -190,16 +190,16 @@ fn check_version(key: &EnrolledKey, version: Option<u8>) -> Result<(), Refusal> 
 
 fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<(), Refusal> {
     let (kind, chain) = (consensus.kind(), consensus.chain());
-    match key.role {
+    match key.policy.role {
         KeyRole::Companion if kind != Kind::Attestation || !consensus.bls_mode() => {
             return Err(Refusal::CompanionKey);
         }
         KeyRole::Companion | KeyRole::Baker | KeyRole::Consensus => {}
     }
-    if !key.kinds.contains(&kind) {
+    if !key.policy.kinds.contains(&kind) {
         return Err(Refusal::KindNotAllowed { kind });
     }
-    match (&key.chains, key.chains.first_level(chain)) {
+    match (&key.policy.chains, key.policy.chains.first_level(chain)) {
         (_, None) => Err(Refusal::ChainNotAllowed { chain }),
         // A wrong first request would block the key for as long as the chain takes to get to its
         // level. The rules cannot refuse this: they also apply the logs of earlier versions, in
@@ -227,7 +227,7 @@ fn check_authentication(
     signed: &[u8],
     authentication: Option<&str>,
 ) -> Result<(), Refusal> {
-    if key.authorized_keys.is_empty() {
+    if key.policy.authorized_keys.is_empty() {
         return Ok(());
     }
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
@@ -236,7 +236,7 @@ fn check_authentication(
             // Octez makes P-256 signatures with a high s. This one is never released, so both forms will do.
             .is_ok_and(|signature| client.verify(signed, &signature.normalized()).is_ok())
     };
-    if key.authorized_keys.iter().any(signed_by) {
+    if key.policy.authorized_keys.iter().any(signed_by) {
         Ok(())
     } else {
         Err(Refusal::BadAuthentication)
@@ -244,7 +244,7 @@ fn check_authentication(
 }
 
 const fn check_authorized_only(key: &EnrolledKey, authorized_only: bool) -> Result<(), Refusal> {
-    if authorized_only && key.authorized_keys.is_empty() {
+    if authorized_only && key.policy.authorized_keys.is_empty() {
         return Err(Refusal::NoAuthorizedKeys);
     }
     Ok(())

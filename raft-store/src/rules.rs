@@ -74,7 +74,7 @@ fn advance(state: &mut State, request: &Advance, at_s: u64) -> Result<ApplyOutco
     check_policy(key, request)?;
     let granted = ApplyOutcome::Granted {
         digest,
-        signatures: key.signatures,
+        signatures: key.policy.signatures,
     };
     match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
         Some((Ordering::Less, watermark)) => Err(Refusal::BelowWatermark {
@@ -166,10 +166,10 @@ fn permit(state: &State, request: &PermitRequest) -> Result<ApplyOutcome, Refusa
 pub(crate) fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
     match subject {
         PermitSubject::Operation { names, ballots } => {
-            if let Some(name) = names.difference(&key.operations).next() {
+            if let Some(name) = names.difference(&key.policy.operations).next() {
                 return Err(Refusal::OperationNotAllowed { name: *name });
             }
-            if let Some(ballot) = ballots.difference(&key.ballots).next() {
+            if let Some(ballot) = ballots.difference(&key.policy.ballots).next() {
                 return Err(Refusal::BallotNotAllowed { ballot: *ballot });
             }
             Ok(())
@@ -184,7 +184,7 @@ fn check_policy(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
     let requested = request.level_round;
     check_enabled(key)?;
     let first_level = first_level(key, chain)?;
-    if !key.kinds.contains(&kind) {
+    if !key.policy.kinds.contains(&kind) {
         return Err(Refusal::KindNotAllowed { kind });
     }
     if requested.level < first_level && !mutant::active(Mutant::FirstLevelIgnored) {
@@ -197,7 +197,7 @@ fn check_policy(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
 }
 
 fn first_level(key: &EnrolledKey, chain: ChainId) -> Result<Level, Refusal> {
-    let first_level = key.chains.first_level(chain);
+    let first_level = key.policy.chains.first_level(chain);
     first_level.ok_or(Refusal::ChainNotAllowed { chain })
 }
 
@@ -240,7 +240,7 @@ fn limit_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Re
 
 /// Returns the first level on a chain and when it was set, unless it is zero.
 fn first_level_set(key: &EnrolledKey, chain: ChainId) -> Option<(Level, u64)> {
-    let first_level = key.chains.first_level(chain)?;
+    let first_level = key.policy.chains.first_level(chain)?;
     (first_level > Level::ZERO).then_some((first_level, key.chains_at_s))
 }
 
@@ -278,7 +278,7 @@ fn limit_one_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64
 /// Limits the number of chains for a key that may sign on any chain, so that requests cannot fill
 /// the state.
 fn limit_chains(key: &EnrolledKey, chain: ChainId) -> Result<(), Refusal> {
-    let is_listed = matches!(key.chains, Chains::Listed(_));
+    let is_listed = matches!(key.policy.chains, Chains::Listed(_));
     if is_listed || key.watermarks.len() < CHAINS_MAX || key.highest(chain).is_some() {
         return Ok(());
     }

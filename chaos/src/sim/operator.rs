@@ -321,7 +321,7 @@ impl Operator {
             key: hash,
             enabled: key.enabled,
             generation: key.generation,
-            signatures: key.signatures,
+            signatures: key.policy.signatures,
             highest: key.highest(MAINNET).map(|at| at.level.get()),
         })
     }

@@ -80,7 +80,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         return Ok(());
     };
     let recovered = enrollments.iter().find(|one| one.public_key.hash() == hash);
-    let first_level = recovered.and_then(|one| one.chains.first_level(MAINNET));
+    let first_level = recovered.and_then(|one| one.policy.chains.first_level(MAINNET));
     let first_level = first_level.ok_or("the key is missing")?;
 
     world.history.write(Event::Run {
@@ -125,7 +125,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
 fn highest_level(backup: &WatermarkExport, key: PublicKeyHash) -> Option<u32> {
     let reports = backup.keys.iter();
     let reports = reports.filter(|report| report.public_key_hash == key);
-    let levels = reports.flat_map(|report| &report.policy.watermarks);
+    let levels = reports.flat_map(|report| &report.enrolled.watermarks);
     let levels = levels.filter(|watermark| watermark.chain == MAINNET);
     levels.map(|watermark| watermark.level.get()).max()
 }

@@ -80,7 +80,7 @@ pub(super) fn chain_and_first_level(text: &str) -> Result<(ChainId, Level), Stri
 /// The policy of a key. What is left out stays as it is, or has its default for a new key. What is given
 /// replaces the old list.
 #[derive(Args, Clone, Debug, Default)]
-pub(super) struct Policy {
+pub(super) struct PolicyArgs {
     /// Role of the key: baker (default), consensus or companion
     #[arg(long, value_parser = variant::<KeyRole>)]
     pub(super) role: Option<KeyRole>,
@@ -120,7 +120,7 @@ pub(super) struct Policy {
     pub(super) signatures: Option<SignatureMode>,
 }
 
-impl Policy {
+impl PolicyArgs {
     /// Returns the settings that the options name.
     pub(super) fn edit(mut self) -> Edit {
         let from_file = self.authorized_keys_file.unwrap_or_default();

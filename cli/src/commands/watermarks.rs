@@ -9,7 +9,6 @@ use std::thread;
 use clap::{Subcommand, ValueEnum};
 use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
-use node::input;
 use raft_store::command::OperatorCommand;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
@@ -120,7 +119,7 @@ impl Export {
                         "warning: no majority confirmed this, so there may be higher watermarks",
                     );
                 }
-                for key in export.keys.iter().filter(|key| key.policy.enabled) {
+                for key in export.keys.iter().filter(|key| key.enrolled.enabled) {
                     output::note(&format!(
                         "warning: {} is enabled, so its high watermarks will rise",
                         key.public_key_hash
@@ -147,7 +146,7 @@ impl Export {
                  sign twice; check `quorate cluster status`, then try again",
             ));
         }
-        let enabled = export.keys.iter().filter(|key| key.policy.enabled);
+        let enabled = export.keys.iter().filter(|key| key.enrolled.enabled);
         let enabled: Vec<String> = enabled.map(|key| key.public_key_hash.to_string()).collect();
         if enabled.is_empty() {
             return Ok(());
@@ -231,7 +230,7 @@ fn write_octez_files(export: &WatermarkExport, dir: &Path) -> Result<(), ExitErr
         output::line(&format!("wrote {}", path.display()));
     }
     for key in &export.keys {
-        if let Chains::Any { .. } = key.policy.chains {
+        if let Chains::Any { .. } = key.enrolled.policy.chains {
             output::note(&format!(
                 "warning: {} may sign on any chain here, but the files only have chains that it has \
                  signed on",

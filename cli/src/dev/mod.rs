@@ -22,7 +22,6 @@ use std::time::Duration;
 use cluster::Cluster;
 use config::Plan;
 use node::exit::{Exit, ExitError};
-use node::input;
 use node::run::Signals;
 use raft_store::disk;
 use rustix::io::{FdFlags, fcntl_setfd};

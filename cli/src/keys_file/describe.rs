@@ -2,12 +2,11 @@
 
 use std::fmt::Display;
 
-use node::admin::KeyPolicyReport;
 use raft_store::command::{Edit, Enrollment};
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
 
 /// Formats a policy, one setting per line.
-pub fn policy(policy: &KeyPolicyReport) -> Vec<String> {
+pub fn policy(policy: &Policy) -> Vec<String> {
     let settings = settings(policy).into_iter();
     settings
         .map(|(name, value)| format!("  {name}: {value}"))
@@ -18,7 +17,7 @@ pub fn policy(policy: &KeyPolicyReport) -> Vec<String> {
 pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
     let key = &enrollment.public_key;
     let mut lines = vec![format!("enroll {} ({key})", key.hash())];
-    lines.extend(policy(&enrollment.into()));
+    lines.extend(policy(&enrollment.policy));
     for import in &enrollment.imports {
         let kind = import
             .kind
@@ -35,20 +34,8 @@ pub fn enrollment(enrollment: &Enrollment) -> Vec<String> {
 }
 
 /// Formats what an edit changes, as `old -> new`.
-pub fn edit(now: &KeyPolicyReport, edit: &Edit) -> Vec<String> {
-    let edit = edit.clone();
-    let edited = KeyPolicyReport {
-        role: edit.role.unwrap_or(now.role),
-        signatures: edit.signatures.unwrap_or(now.signatures),
-        kinds: edit.kinds.unwrap_or_else(|| now.kinds.clone()),
-        operations: edit.operations.unwrap_or_else(|| now.operations.clone()),
-        ballots: edit.ballots.unwrap_or_else(|| now.ballots.clone()),
-        chains: edit.chains.unwrap_or_else(|| now.chains.clone()),
-        authorized_keys: edit
-            .authorized_keys
-            .unwrap_or_else(|| now.authorized_keys.clone()),
-        ..now.clone()
-    };
+pub fn edit(now: &Policy, edit: &Edit) -> Vec<String> {
+    let edited = edit.clone().applied_to(now.clone());
     let pairs = settings(now).into_iter().zip(settings(&edited));
     let mut lines: Vec<String> = pairs
         .filter(|(old, new)| old != new)
@@ -61,7 +48,7 @@ pub fn edit(now: &KeyPolicyReport, edit: &Edit) -> Vec<String> {
 }
 
 /// Returns the settings of a policy by the names that options and `keys.toml` use.
-fn settings(policy: &KeyPolicyReport) -> [(&'static str, String); 7] {
+fn settings(policy: &Policy) -> [(&'static str, String); 7] {
     let role = match policy.role {
         KeyRole::Baker => "baker",
         KeyRole::Consensus => "consensus",

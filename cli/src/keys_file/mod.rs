@@ -79,21 +79,10 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
 /// Returns the enrollment of a new key on these chains. A setting that `policy` leaves out has its
 /// default.
 pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enrollment {
-    let role = policy.role.unwrap_or(KeyRole::Baker);
-    let kinds = policy.kinds.unwrap_or_else(|| match role {
-        KeyRole::Companion => BTreeSet::from([Kind::Attestation]),
-        KeyRole::Baker | KeyRole::Consensus => Kind::ALL.iter().copied().collect(),
-    });
     Enrollment {
         generation: 0,
         public_key,
-        role,
-        signatures: policy.signatures.unwrap_or(SignatureMode::Recorded),
-        kinds,
-        operations: policy.operations.unwrap_or_default(),
-        ballots: policy.ballots.unwrap_or_default(),
-        chains,
-        authorized_keys: policy.authorized_keys.unwrap_or_default(),
+        policy: policy.of_new_key(chains),
         imports: Vec::new(),
     }
 }

@@ -3,7 +3,7 @@
 //! **Invariant:** a plan never lowers a high watermark, and never changes a key that the file does
 //! not list.
 
-use node::admin::{KeyPolicyReport, KeyReports};
+use node::admin::KeyReports;
 use raft_store::command::{
     Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal,
 };
@@ -113,22 +113,6 @@ pub(super) fn apply(state: &mut State, command: &OperatorCommand) -> Option<Refu
     None
 }
 
-/// Returns the edit that turns the present policy into the wanted one.
-pub fn difference(now: &KeyPolicyReport, wanted: &Enrollment) -> Edit {
-    fn changed<T: Clone + PartialEq>(now: &T, wanted: &T) -> Option<T> {
-        (now != wanted).then(|| wanted.clone())
-    }
-    Edit {
-        role: changed(&now.role, &wanted.role),
-        signatures: changed(&now.signatures, &wanted.signatures),
-        kinds: changed(&now.kinds, &wanted.kinds),
-        operations: changed(&now.operations, &wanted.operations),
-        ballots: changed(&now.ballots, &wanted.ballots),
-        chains: changed(&now.chains, &wanted.chains),
-        authorized_keys: changed(&now.authorized_keys, &wanted.authorized_keys),
-    }
-}
-
 fn steps(now: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
     let enrollment = &declared.enrollment;
     let key = enrollment.public_key.hash();
@@ -151,10 +135,10 @@ fn steps(now: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
             OperatorCommand::Disable { key, generation }
         });
     }
-    let edit = difference(enrolled, enrollment);
+    let edit = Edit::between(&enrolled.policy, &enrollment.policy);
     if edit != Edit::default() {
         let mut description = vec![format!("edit {key}")];
-        description.extend(describe::edit(enrolled, &edit));
+        description.extend(describe::edit(&enrolled.policy, &edit));
         push(description, &|generation| OperatorCommand::Edit {
             key,
             generation,
@@ -178,6 +162,7 @@ mod tests {
 
     use super::*;
     use crate::keys_file;
+    use node::admin::KeyPolicyReport;
     use node::admin::{KeyReport, WatermarkReport};
 
     fn file(key: &tezos::PublicKey, more: &str) -> Vec<DeclaredKey> {
@@ -190,7 +175,8 @@ mod tests {
         let enrolled = KeyPolicyReport {
             generation,
             enabled,
-            ..declared.into()
+            policy: declared.policy.clone(),
+            watermarks: Vec::new(),
         };
         let key = KeyReport {
             public_key_hash: declared.public_key.hash(),
@@ -232,10 +218,10 @@ mod tests {
             panic!("{steps:?}")
         };
         assert_eq!(enrollment.generation, 0);
-        assert_eq!(enrollment.role, KeyRole::Baker);
-        assert_eq!(enrollment.signatures, SignatureMode::Recorded);
+        assert_eq!(enrollment.policy.role, KeyRole::Baker);
+        assert_eq!(enrollment.policy.signatures, SignatureMode::Recorded);
         let levels = BTreeMap::from([(ChainId::MAINNET, Level::new(7).unwrap())]);
-        assert_eq!(enrollment.chains, Chains::Listed(levels));
+        assert_eq!(enrollment.policy.chains, Chains::Listed(levels));
     }
 
     #[test]

@@ -36,10 +36,10 @@ pub fn of<'a>(
 /// attestation is lost. Only the chain knows which keys belong together, so this counts them.
 fn missing_companions(keys: &[&EnrolledKey]) -> Vec<String> {
     let attest = keys.iter().copied().filter(|key| {
-        key.public_key.curve() == Curve::Bls12_381 && key.kinds.contains(&Kind::Attestation)
+        key.public_key.curve() == Curve::Bls12_381 && key.policy.kinds.contains(&Kind::Attestation)
     });
     let (companions, others): (Vec<_>, Vec<_>) =
-        attest.partition(|key| key.role == KeyRole::Companion);
+        attest.partition(|key| key.policy.role == KeyRole::Companion);
     if companions.len() >= others.len() {
         return Vec::new();
     }
@@ -60,7 +60,7 @@ fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
     let (without, with): (Vec<_>, Vec<_>) = keys
         .iter()
         .copied()
-        .partition(|key| key.authorized_keys.is_empty());
+        .partition(|key| key.policy.authorized_keys.is_empty());
     let Some(first) = with.first() else {
         return Vec::new();
     };
@@ -74,8 +74,8 @@ fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
         ));
     }
     let has_all = |one: &EnrolledKey, other: &EnrolledKey| {
-        let mut clients = other.authorized_keys.iter();
-        clients.all(|client| one.authorized_keys.contains(client))
+        let mut clients = other.policy.authorized_keys.iter();
+        clients.all(|client| one.policy.authorized_keys.contains(client))
     };
     if !with
         .iter()
@@ -91,9 +91,9 @@ fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
 }
 
 fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
-    let half = keys
-        .iter()
-        .filter(|key| key.operations.contains(&OperationName::Ballot) == key.ballots.is_empty());
+    let half = keys.iter().filter(|key| {
+        key.policy.operations.contains(&OperationName::Ballot) == key.policy.ballots.is_empty()
+    });
     let advice = "it needs both `--operation ballot` and `--ballot yay,nay,pass`";
     half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash()))
         .collect()
@@ -106,8 +106,8 @@ fn dropped_chains(now: &KeyReports, state: &State) -> Vec<String> {
         .flat_map(|key| key.active_chains.iter().map(move |chain| (key, *chain)));
     let dropped = active.filter_map(|(report, chain)| {
         let key = report.public_key_hash;
-        let level = report.enrolled.as_ref()?.chains.first_level(chain)?;
-        let is_dropped = state.keys.get(&key)?.chains.first_level(chain).is_none();
+        let level = report.enrolled.as_ref()?.policy.chains.first_level(chain)?;
+        let is_dropped = state.keys.get(&key)?.policy.chains.first_level(chain).is_none();
         is_dropped.then(|| {
             format!(
                 "{key} has signed on {chain} in the last hour, and its baker there stops now. To keep this chain, \

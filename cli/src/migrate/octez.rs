@@ -93,7 +93,7 @@ pub fn files(
 /// Returns the watermarks of one kind. octez-signer has no first level, so the level below it becomes a
 /// watermark.
 fn watermarks_of(key: &ExportedKey, kind: Kind) -> Vec<WatermarkReport> {
-    let (chains, watermarks) = (&key.policy.chains, &key.policy.watermarks);
+    let (chains, watermarks) = (&key.enrolled.policy.chains, &key.enrolled.watermarks);
     let on_chain = |chain: ChainId| {
         let is_own = |own: &&WatermarkReport| (own.chain, own.kind) == (chain, kind);
         let own = watermarks.iter().find(is_own).cloned();

@@ -52,7 +52,7 @@ pub(super) async fn query_all_nodes(admin: &Admin, keys: &[PublicKeyHash]) -> Ve
 /// Returns the key that a command sets to deterministic signatures.
 pub fn key_set_to_deterministic(command: &OperatorCommand) -> Option<PublicKeyHash> {
     let (key, signatures) = match command {
-        OperatorCommand::Enroll(new) => (new.public_key.hash(), Some(new.signatures)),
+        OperatorCommand::Enroll(new) => (new.public_key.hash(), Some(new.policy.signatures)),
         OperatorCommand::Edit { key, edit, .. } => (*key, edit.signatures),
         OperatorCommand::Disable { .. }
         | OperatorCommand::Enable { .. }

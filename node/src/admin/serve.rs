@@ -186,7 +186,7 @@ async fn propose(
 /// one, and block the key for months.
 fn check_first_levels(command: &OperatorCommand) -> Result<(), ApiError> {
     let chains = match command {
-        OperatorCommand::Enroll(enrollment) => Some(&enrollment.chains),
+        OperatorCommand::Enroll(enrollment) => Some(&enrollment.policy.chains),
         OperatorCommand::Edit { edit, .. } => edit.chains.as_ref(),
         OperatorCommand::Disable { .. }
         | OperatorCommand::Enable { .. }

@@ -211,7 +211,7 @@ impl<'a> Evidence<'a> {
         if let Some(refused) = self.refused(hash, age_s.unwrap_or(QUIET_S).min(QUIET_S)) {
             let first = refused
                 .consensus
-                .and_then(|(chain, ..)| Some((chain, key.chains.first_level(chain)?)));
+                .and_then(|(chain, ..)| Some((chain, key.policy.chains.first_level(chain)?)));
             return match first.filter(|_| refused.reason == "below_first_level") {
                 Some((chain, level)) => Activity::Waits(level, self.minutes_until(chain, level)),
                 None => Activity::Refused(refused.text.clone()),
@@ -240,7 +240,7 @@ impl<'a> Evidence<'a> {
 
     /// Returns the activity of a key that has signed nothing yet.
     fn unused(&self, key: &EnrolledKey) -> Activity {
-        let Chains::Listed(chains) = &key.chains else {
+        let Chains::Listed(chains) = &key.policy.chains else {
             return Activity::Unused;
         };
         let Some((chain, first)) = chains.iter().next() else {

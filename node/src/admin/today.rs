@@ -119,7 +119,7 @@ impl Today<'_> {
     /// Says when a key begins to sign, if the chain is before its first level.
     fn waits(&self, key: &EnrolledKey, tally: Option<&Tally>) -> Option<String> {
         let (chain, head) = (tally?.chain, tally?.head?);
-        let first = key.chains.first_level(chain)?;
+        let first = key.policy.chains.first_level(chain)?;
         let reached = key.highest(chain).map_or(Level::ZERO, |at| at.level);
         if head >= first || reached >= first {
             return None;
@@ -132,7 +132,7 @@ impl Today<'_> {
             minutes => format!("{minutes} minutes"),
         };
         let more = match levels {
-            ..=WATCHED if self.is_watched && key.kinds.contains(&Kind::Preattestation) => {
+            ..=WATCHED if self.is_watched && key.policy.kinds.contains(&Kind::Preattestation) => {
                 "; no other signer seen so far"
             }
             FAR.. => "; if that level is wrong, lower it with `quorate key edit`",
@@ -156,7 +156,7 @@ impl Today<'_> {
     /// Says that a key has signed nothing for minutes, unless the chain shows that it had no turn. A companion
     /// key signs only sometimes.
     fn quiet(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<String> {
-        let bakes = |key: &EnrolledKey| key.enabled && key.role != KeyRole::Companion;
+        let bakes = |key: &EnrolledKey| key.enabled && key.policy.role != KeyRole::Companion;
         if !bakes(key) {
             let is_alone = key.enabled && !self.state.keys.values().any(bakes);
             return is_alone
@@ -198,7 +198,7 @@ impl KeyToday {
         let at_least = if is_partial { "at least " } else { "" };
         let missed = self.missed.map(|missed| format!(", {missed} missed"));
         let blocks = match self.blocks_due {
-            _ if !key.kinds.contains(&Kind::Block) => String::new(),
+            _ if !key.policy.kinds.contains(&Kind::Block) => String::new(),
             Some(due) => format!("; {made} of {due} block{}", plural(due)),
             None => format!("; {made} block{}", plural(made)),
         };

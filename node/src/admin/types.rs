@@ -4,17 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use raft_store::command::Enrollment;
 use raft_store::hello::Power;
 use raft_store::member::Fingerprint;
-use raft_store::state::{
-    Chains, EnrolledKey, HighWatermark, KeyRole, NodeStatus, SignatureMode, WatermarkState,
-};
+use raft_store::state::{EnrolledKey, HighWatermark, NodeStatus, Policy, WatermarkState};
 use serde::{Deserialize, Serialize};
-use tezos::{
-    Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash,
-    Round, Signature,
-};
+use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 
 use super::advice::duration;
 use super::{KeyToday, Signing};
@@ -74,20 +68,9 @@ pub struct KeyPolicyReport {
     pub generation: u64,
     /// Whether the key may sign.
     pub enabled: bool,
-    /// The role of the key.
-    pub role: KeyRole,
-    /// Whether signatures are recorded before their release.
-    pub signatures: SignatureMode,
-    /// Consensus messages that the key may sign.
-    pub kinds: BTreeSet<Kind>,
-    /// Operations that the key may sign.
-    pub operations: BTreeSet<OperationName>,
-    /// Ballots that the key may cast.
-    pub ballots: BTreeSet<Ballot>,
-    /// Chains that the key may sign on, with their first levels.
-    pub chains: Chains,
-    /// Keys that must sign requests.
-    pub authorized_keys: Vec<PublicKey>,
+    /// What the key may sign.
+    #[serde(flatten)]
+    pub policy: Policy,
     /// The high watermarks, by chain and kind.
     pub watermarks: Vec<WatermarkReport>,
 }
@@ -283,23 +266,6 @@ impl KeyReports {
     }
 }
 
-impl From<&Enrollment> for KeyPolicyReport {
-    fn from(enrollment: &Enrollment) -> Self {
-        Self {
-            generation: enrollment.generation,
-            enabled: true,
-            role: enrollment.role,
-            signatures: enrollment.signatures,
-            kinds: enrollment.kinds.clone(),
-            operations: enrollment.operations.clone(),
-            ballots: enrollment.ballots.clone(),
-            chains: enrollment.chains.clone(),
-            authorized_keys: enrollment.authorized_keys.clone(),
-            watermarks: Vec::new(),
-        }
-    }
-}
-
 impl KeyPolicyReport {
     /// Reports an enrolled key.
     pub fn of(key: &EnrolledKey) -> Self {
@@ -318,13 +284,7 @@ impl KeyPolicyReport {
         Self {
             generation: key.generation,
             enabled: key.enabled,
-            role: key.role,
-            signatures: key.signatures,
-            kinds: key.kinds.clone(),
-            operations: key.operations.clone(),
-            ballots: key.ballots.clone(),
-            chains: key.chains.clone(),
-            authorized_keys: key.authorized_keys.clone(),
+            policy: key.policy.clone(),
             watermarks: watermarks.collect(),
         }
     }
@@ -346,18 +306,10 @@ impl KeyPolicyReport {
             ((report.chain, report.kind), watermark)
         });
         EnrolledKey {
-            public_key,
-            role: self.role,
-            signatures: self.signatures,
-            kinds: self.kinds.clone(),
-            operations: self.operations.clone(),
-            ballots: self.ballots.clone(),
-            chains: self.chains.clone(),
-            chains_at_s: 0,
-            authorized_keys: self.authorized_keys.clone(),
             enabled: self.enabled,
             generation: self.generation,
             watermarks: watermarks.collect(),
+            ..EnrolledKey::new(public_key, self.policy.clone(), 0)
         }
     }
 }

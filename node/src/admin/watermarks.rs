@@ -52,7 +52,7 @@ pub struct ExportedKey {
     pub public_key: PublicKey,
     /// Its policy and its watermarks.
     #[serde(flatten)]
-    pub policy: KeyPolicyReport,
+    pub enrolled: KeyPolicyReport,
 }
 
 impl WatermarkExport {
@@ -81,7 +81,7 @@ impl WatermarkExport {
         let keys = state.keys.iter().map(|(hash, key)| ExportedKey {
             public_key_hash: *hash,
             public_key: key.public_key.clone(),
-            policy: KeyPolicyReport::of(key),
+            enrolled: KeyPolicyReport::of(key),
         });
         let votes = |status| matches!(status, NodeStatus::Voter | NodeStatus::Leaving);
         let voters = state.nodes.iter().filter(|(_, node)| votes(node.status));

@@ -206,7 +206,7 @@ impl SignerService {
         let state = self.path.replica().state();
         let enabled = state.keys.values().filter(|key| key.enabled);
         let clients: BTreeSet<PublicKeyHash> = enabled
-            .flat_map(|key| &key.authorized_keys)
+            .flat_map(|key| &key.policy.authorized_keys)
             .map(PublicKey::hash)
             .collect();
         let body = match clients.is_empty() {

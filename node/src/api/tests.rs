@@ -212,7 +212,7 @@ async fn a_proof_of_possession_needs_an_authorized_signature() {
     let client = SecretKey::generate(Curve::Ed25519).unwrap();
     for key in [&key, &other] {
         let mut enrollment = enrollment(key, SignatureMode::Deterministic);
-        enrollment.authorized_keys = vec![client.public_key().clone()];
+        enrollment.policy.authorized_keys = vec![client.public_key().clone()];
         let command = OperatorCommand::Enroll(Box::new(enrollment));
         served.world.command(command).await;
     }
@@ -260,7 +260,7 @@ async fn authorized_keys_lists_the_clients_of_all_keys_in_service() {
         .clone();
     let other = TestSigner::deterministic(Curve::Ed25519).key();
     let mut demanding = enrollment(&other, SignatureMode::Deterministic);
-    demanding.authorized_keys = vec![client.clone()];
+    demanding.policy.authorized_keys = vec![client.clone()];
     served
         .world
         .command(OperatorCommand::Enroll(Box::new(demanding)))

@@ -148,7 +148,7 @@ impl Keyring {
             let found = self.find(key);
             let deterministic = found.as_ref().ok().map(|signer| signer.deterministic());
             let error = match state.and_then(|state| state.keys.get(key)) {
-                Some(enrolled) => self.signer(key, enrolled.signatures).err(),
+                Some(enrolled) => self.signer(key, enrolled.policy.signatures).err(),
                 None => found.err(),
             };
             KeyStatus {

@@ -17,7 +17,7 @@ pub(super) struct EditCommand<'key> {
 impl EditCommand<'_> {
     /// Adds a chain. The operator must fill in its first level.
     pub(super) fn chain(&self, chain: ChainId) -> String {
-        let listed = match self.enrolled.map(|enrolled| &enrolled.chains) {
+        let listed = match self.enrolled.map(|enrolled| &enrolled.policy.chains) {
             Some(Chains::Listed(chains)) => chains.clone(),
             Some(Chains::Any { .. }) | None => BTreeMap::new(),
         };
@@ -28,17 +28,17 @@ impl EditCommand<'_> {
     }
 
     pub(super) fn kind(&self, kind: Kind) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.kinds);
+        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.kinds);
         self.with(&option("kind", allowed, [kind]))
     }
 
     /// Adds an operation. A ballot also needs the votes that are allowed.
     pub(super) fn operation(&self, name: OperationName) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.operations);
+        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.operations);
         let operations = option("operation", allowed, [name]);
         let has_ballots = self
             .enrolled
-            .is_some_and(|enrolled| !enrolled.ballots.is_empty());
+            .is_some_and(|enrolled| !enrolled.policy.ballots.is_empty());
         if name != OperationName::Ballot || has_ballots {
             return self.with(&operations);
         }
@@ -47,13 +47,15 @@ impl EditCommand<'_> {
     }
 
     pub(super) fn ballot(&self, ballot: Ballot) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.ballots);
+        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.ballots);
         self.with(&option("ballot", allowed, [ballot]))
     }
 
     /// Adds an authorized key, which the operator must fill in.
     pub(super) fn authorized_key(&self) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.authorized_keys);
+        let allowed = self
+            .enrolled
+            .map(|enrolled| &enrolled.policy.authorized_keys);
         let allowed = allowed.into_iter().flatten();
         let allowed: String = allowed
             .map(|key| format!("--authorized-key {key} "))
@@ -85,6 +87,8 @@ mod tests {
     use raft_store::state::{KeyRole, SignatureMode};
     use tezos::{Curve, Level, PublicKey, SecretKey};
 
+    use raft_store::state::Policy;
+
     use super::*;
     use crate::reply::{Known, Refused};
 
@@ -92,14 +96,16 @@ mod tests {
     fn enrolled_key(client: &PublicKey) -> EnrolledKey {
         EnrolledKey {
             public_key: client.clone(),
-            role: KeyRole::Baker,
-            signatures: SignatureMode::Recorded,
-            kinds: [Kind::Attestation].into(),
-            operations: [OperationName::Transaction].into(),
-            ballots: [Ballot::Yay].into(),
-            chains: Chains::Listed([(ChainId(*b"test"), Level::new(7).unwrap())].into()),
+            policy: Policy {
+                role: KeyRole::Baker,
+                signatures: SignatureMode::Recorded,
+                kinds: [Kind::Attestation].into(),
+                operations: [OperationName::Transaction].into(),
+                ballots: [Ballot::Yay].into(),
+                chains: Chains::Listed([(ChainId(*b"test"), Level::new(7).unwrap())].into()),
+                authorized_keys: vec![client.clone()],
+            },
             chains_at_s: 0,
-            authorized_keys: vec![client.clone()],
             enabled: true,
             generation: 1,
             watermarks: BTreeMap::new(),
@@ -113,7 +119,10 @@ mod tests {
         let client = client.public_key().clone();
         let enrolled = enrolled_key(&client);
         let no_ballots = EnrolledKey {
-            ballots: BTreeSet::new(),
+            policy: Policy {
+                ballots: BTreeSet::new(),
+                ..enrolled.clone().policy
+            },
             ..enrolled.clone()
         };
         let (name, stake) = (OperationName::Ballot, OperationName::Stake);

@@ -83,7 +83,7 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
         let state = replica.state();
         let enabled = state.keys.iter().filter(|(_, key)| key.enabled);
         capabilities.can_sign = enabled
-            .map(|(hash, key)| (*hash, keyring.signer(hash, key.signatures).is_ok()))
+            .map(|(hash, key)| (*hash, keyring.signer(hash, key.policy.signatures).is_ok()))
             .collect();
     }
     capabilities

@@ -20,7 +20,7 @@ use tezos::{Curve, Kind, PublicKey, Signature};
 use tokio::time::Instant;
 
 use super::*;
-use crate::cluster::Forwarded;
+use crate::cluster::{Forwarded, KeyHolder as _};
 use crate::reply::Failed;
 use crate::request::SignRequest;
 use signer::TestSigner;

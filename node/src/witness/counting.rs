@@ -132,8 +132,8 @@ impl Witness {
         let chain = chain_of(key, node)?;
         let signed = Signed {
             hash,
-            bakes: key.enabled && key.role != KeyRole::Companion,
-            first_level: key.chains.first_level(chain),
+            bakes: key.enabled && key.policy.role != KeyRole::Companion,
+            first_level: key.policy.chains.first_level(chain),
             attestations: state.granted_levels(hash, chain, Kind::Attestation),
             blocks: state.granted_levels(hash, chain, Kind::Block),
         };
@@ -159,7 +159,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns the chain to count on: that of the octez-node, or else the one on which the key signed last.
 fn chain_of(key: &EnrolledKey, node: Option<&OctezNode>) -> Option<ChainId> {
     let own = node.map(OctezNode::chain);
-    let own = own.filter(|chain| key.chains.first_level(*chain).is_some());
+    let own = own.filter(|chain| key.policy.chains.first_level(*chain).is_some());
     let watermarks = key.watermarks.iter();
     let last = watermarks.max_by_key(|(_, watermark)| watermark.raised_at_s);
     own.or_else(|| last.map(|((chain, _), _)| *chain))

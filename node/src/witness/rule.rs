@@ -23,8 +23,8 @@ const VERIFIED_MAX: usize = 10;
 
 /// Returns whether the key may sign preattestations on `chain`.
 pub(super) fn is_watched(key: &EnrolledKey, chain: ChainId) -> bool {
-    let has_chain = key.chains.first_level(chain).is_some();
-    key.enabled && has_chain && key.kinds.contains(&Kind::Preattestation)
+    let has_chain = key.policy.chains.first_level(chain).is_some();
+    key.enabled && has_chain && key.policy.kinds.contains(&Kind::Preattestation)
 }
 
 /// Returns the high watermark of the key for preattestations.
@@ -60,7 +60,7 @@ pub(super) fn of_another_signer<'a>(
 /// counts too, because an octez-node may lie about its head.
 fn is_recent(key: &EnrolledKey, head: Level, message: &ConsensusMessage) -> bool {
     let level = message.level_round().level.get();
-    let first_level = key.chains.first_level(message.chain());
+    let first_level = key.policy.chains.first_level(message.chain());
     level >= head.get().saturating_add(ABOVE_HEAD)
         && first_level.is_some_and(|first| level >= first.get().saturating_sub(BELOW_FIRST_LEVEL))
 }

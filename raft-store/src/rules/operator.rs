@@ -1,6 +1,6 @@
 //! Applies operators' commands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKeyHash, Round};
 
@@ -11,7 +11,7 @@ use crate::command::{
 };
 use crate::mutant::{self, Mutant};
 use crate::state::{
-    Backup, CHAINS_MAX, Chains, EnrolledKey, KEYS_MAX, KeyRole, SignatureMode, State,
+    Backup, CHAINS_MAX, Chains, EnrolledKey, KEYS_MAX, KeyRole, Policy, SignatureMode, State,
 };
 
 pub(super) fn apply(
@@ -101,7 +101,11 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
         None => {
             let count = state.keys.len().saturating_add(1);
             check_limit(LimitedItem::Keys, count, KEYS_MAX)?;
-            new_key(enrollment, at_s)
+            EnrolledKey::new(
+                enrollment.public_key.clone(),
+                enrollment.policy.clone(),
+                at_s,
+            )
         }
         Some(key) if key.enabled && enrollment.imports.is_empty() => {
             return Err(Refusal::AlreadyEnrolled);
@@ -109,14 +113,13 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
         Some(key) if key.enabled => return Err(Refusal::ImportIntoEnabled),
         Some(key) => key.clone(),
     };
-    change_signature_mode(&mut key, enrollment.signatures, at_s)?;
-    let chains = higher_first_levels(&key.chains, &enrollment.chains);
-    change_chains(&mut key, chains, at_s)?;
-    key.role = enrollment.role;
-    key.kinds.clone_from(&enrollment.kinds);
-    key.operations.clone_from(&enrollment.operations);
-    key.ballots.clone_from(&enrollment.ballots);
-    key.authorized_keys.clone_from(&enrollment.authorized_keys);
+    change_signature_mode(&mut key, enrollment.policy.signatures, at_s)?;
+    let chains = higher_first_levels(&key.policy.chains, &enrollment.policy.chains);
+    change_chains(&mut key, chains.clone(), at_s)?;
+    key.policy = Policy {
+        chains,
+        ..enrollment.policy.clone()
+    };
     check_new_policy(&key)?;
     import_watermarks(&mut key, enrollment, at_s)?;
     key.enabled = true;
@@ -124,23 +127,6 @@ fn enroll(state: &mut State, enrollment: &Enrollment, at_s: u64) -> Result<Apply
     let generation = key.generation;
     state.keys.insert(hash, key);
     Ok(ApplyOutcome::Applied { generation })
-}
-
-fn new_key(enrollment: &Enrollment, at_s: u64) -> EnrolledKey {
-    EnrolledKey {
-        public_key: enrollment.public_key.clone(),
-        role: enrollment.role,
-        signatures: enrollment.signatures,
-        kinds: BTreeSet::new(),
-        operations: BTreeSet::new(),
-        ballots: BTreeSet::new(),
-        chains: enrollment.chains.clone(),
-        chains_at_s: at_s,
-        authorized_keys: Vec::new(),
-        enabled: false,
-        generation: 0,
-        watermarks: BTreeMap::new(),
-    }
 }
 
 fn higher_first_levels(old: &Chains, new: &Chains) -> Chains {
@@ -193,18 +179,8 @@ fn edit(key: &mut EnrolledKey, edit: &Edit, at_s: u64) -> Result<(), Refusal> {
         check_first_levels(key, chains)?;
         change_chains(key, chains.clone(), at_s)?;
     }
-    set(&mut key.role, edit.role.as_ref());
-    set(&mut key.kinds, edit.kinds.as_ref());
-    set(&mut key.operations, edit.operations.as_ref());
-    set(&mut key.ballots, edit.ballots.as_ref());
-    set(&mut key.authorized_keys, edit.authorized_keys.as_ref());
+    key.policy = edit.clone().applied_to(key.policy.clone());
     check_new_policy(key)
-}
-
-fn set<T: Clone>(field: &mut T, new: Option<&T>) {
-    if let Some(new) = new {
-        field.clone_from(new);
-    }
 }
 
 /// Closes one more level above each high watermark. Grants of the old mode may still be signed and
@@ -214,10 +190,10 @@ fn change_signature_mode(
     signatures: SignatureMode,
     at_s: u64,
 ) -> Result<(), Refusal> {
-    if signatures == key.signatures {
+    if signatures == key.policy.signatures {
         return Ok(());
     }
-    key.signatures = signatures;
+    key.policy.signatures = signatures;
     let watermarks: Vec<_> = key
         .watermarks
         .iter()
@@ -234,7 +210,7 @@ fn change_signature_mode(
 /// Checks that a first level that goes down stays above every high watermark.
 fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal> {
     for chain in known_chains(key) {
-        let old = key.chains.first_level(chain);
+        let old = key.policy.chains.first_level(chain);
         if let (Some(first_level), Some(watermark)) =
             (chains.first_level(chain), key.highest(chain))
             && old.is_some_and(|old| first_level < old)
@@ -254,8 +230,10 @@ fn check_first_levels(key: &EnrolledKey, chains: &Chains) -> Result<(), Refusal>
 /// removing a chain and adding it again opens nothing.
 fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(), Refusal> {
     for chain in known_chains(key) {
-        let (Some(first_level), None) = (key.chains.first_level(chain), chains.first_level(chain))
-        else {
+        let (Some(first_level), None) = (
+            key.policy.chains.first_level(chain),
+            chains.first_level(chain),
+        ) else {
             continue;
         };
         let Some(below) = first_level.get().checked_sub(1).and_then(Level::new) else {
@@ -265,8 +243,8 @@ fn change_chains(key: &mut EnrolledKey, chains: Chains, at_s: u64) -> Result<(),
             close_up_to(key, chain, *kind, LevelRound::new(below, Round::MAX), at_s);
         }
     }
-    if key.chains != chains {
-        key.chains = chains;
+    if key.policy.chains != chains {
+        key.policy.chains = chains;
         key.chains_at_s = at_s;
     }
     check_chain_count(key)
@@ -302,7 +280,7 @@ fn kinds(kind: Option<Kind>) -> impl Iterator<Item = Kind> {
 /// Returns the chains that the key is listed for or has watermarks on.
 fn known_chains(key: &EnrolledKey) -> BTreeSet<ChainId> {
     let mut chains: BTreeSet<_> = key.watermarks.keys().map(|(chain, _)| *chain).collect();
-    if let Chains::Listed(first_levels) = &key.chains {
+    if let Chains::Listed(first_levels) = &key.policy.chains {
         chains.extend(first_levels.keys());
     }
     chains
@@ -320,12 +298,16 @@ const fn check_limit(item: LimitedItem, count: usize, limit: usize) -> Result<()
 }
 
 fn check_new_policy(key: &EnrolledKey) -> Result<(), Refusal> {
-    let count = key.authorized_keys.len();
+    let count = key.policy.authorized_keys.len();
     check_limit(LimitedItem::AuthorizedKeys, count, AUTHORIZED_KEYS_MAX)?;
-    let attestations_only = key.kinds.iter().all(|kind| *kind == Kind::Attestation)
-        && key.operations.is_empty()
-        && key.ballots.is_empty();
-    match key.role {
+    let attestations_only = key
+        .policy
+        .kinds
+        .iter()
+        .all(|kind| *kind == Kind::Attestation)
+        && key.policy.operations.is_empty()
+        && key.policy.ballots.is_empty();
+    match key.policy.role {
         KeyRole::Baker | KeyRole::Consensus => Ok(()),
         KeyRole::Companion if attestations_only && key.public_key.curve() == Curve::Bls12_381 => {
             Ok(())

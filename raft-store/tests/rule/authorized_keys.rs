@@ -12,7 +12,10 @@ fn only_requests_of_authorized_clients_are_allowed() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            authorized_keys: authorized,
+            policy: Policy {
+                authorized_keys: authorized,
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -56,7 +59,10 @@ fn an_authentication_may_have_a_high_s() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            authorized_keys: vec![client.public_key().clone()],
+            policy: Policy {
+                authorized_keys: vec![client.public_key().clone()],
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -89,7 +95,10 @@ fn the_message_is_checked_before_the_authentication() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            authorized_keys: authorized,
+            policy: Policy {
+                authorized_keys: authorized,
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );

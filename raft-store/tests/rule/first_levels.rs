@@ -1,7 +1,7 @@
 //! Tests the first level that may be signed, and how it may change.
 
 use raft_store::command::{ApplyOutcome, Edit, Enrollment, Refusal};
-use raft_store::state::Chains;
+use raft_store::state::{Chains, Policy};
 use tezos::{ChainId, Kind};
 
 use crate::requests::{
@@ -18,7 +18,10 @@ fn chains(first_levels: &[(ChainId, u32)]) -> Edit {
 
 fn with_first_level(first_level: u32) -> Agreed {
     Agreed::with(Enrollment {
-        chains: listed(&[(CHAIN, first_level)]),
+        policy: Policy {
+            chains: listed(&[(CHAIN, first_level)]),
+            ..enrollment().policy
+        },
         ..enrollment()
     })
 }
@@ -99,7 +102,10 @@ fn enrolling_again_uses_the_higher_first_level() {
         (any(5), any(100)),
     ] {
         let enrolled = |chains: &Chains| Enrollment {
-            chains: chains.clone(),
+            policy: Policy {
+                chains: chains.clone(),
+                ..enrollment().policy
+            },
             ..enrollment()
         };
         let mut agreed = Agreed::with(enrolled(&first));

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use raft_store::command::{
     Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, Record,
 };
-use raft_store::state::{Chains, SignatureMode, State};
+use raft_store::state::{Chains, Policy, SignatureMode, State};
 use tezos::{ChainId, Digest, Kind, LevelRound, Signature};
 
 use crate::requests::{
@@ -75,7 +75,7 @@ proptest! {
     fn no_history_signs_two_messages_at_a_level_and_round(
         release in release(), chains in chains(), steps in prop::collection::vec(step(), 1..80),
     ) {
-        let mut agreed = Agreed::with(Enrollment { signatures: release, chains, ..enrollment() });
+        let mut agreed = Agreed::with(Enrollment { policy: Policy { signatures: release, chains, ..enrollment().policy }, ..enrollment() });
         let mut seen = Seen::default();
         for step in steps {
             let before = agreed.state.clone();
@@ -103,7 +103,7 @@ impl Seen {
                 assert!(key.enabled, "granted with a disabled key");
                 assert_eq!(digest, advance.digest, "granted another message");
                 assert!(
-                    Some(at.level) >= key.chains.first_level(advance.chain),
+                    Some(at.level) >= key.policy.chains.first_level(advance.chain),
                     "granted below the first level"
                 );
                 assert!(
@@ -254,8 +254,11 @@ impl Command {
                 imports,
             } => OperatorCommand::Enroll(Box::new(Enrollment {
                 generation,
-                chains,
-                signatures: release,
+                policy: Policy {
+                    chains,
+                    signatures: release,
+                    ..enrollment().policy
+                },
                 imports,
                 ..enrollment()
             })),

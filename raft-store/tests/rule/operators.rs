@@ -4,7 +4,7 @@ use raft_store::command::{
     AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, FORMAT, IMPORTS_MAX, ImportedWatermark,
     LimitedItem, OperatorCommand, Refusal,
 };
-use raft_store::state::{KEYS_MAX, KeyRole, SignatureMode};
+use raft_store::state::{KEYS_MAX, KeyRole, Policy, SignatureMode};
 use tezos::{Curve, Kind, Round, SecretKey};
 
 use crate::requests::{
@@ -204,7 +204,10 @@ fn an_import_for_another_chain_is_refused_r42() {
 #[test]
 fn a_new_signature_mode_closes_the_next_level() {
     let mut agreed = Agreed::with(Enrollment {
-        signatures: SignatureMode::Deterministic,
+        policy: Policy {
+            signatures: SignatureMode::Deterministic,
+            ..enrollment().policy
+        },
         ..enrollment()
     });
     agreed.ask((10, 3), 1);
@@ -256,7 +259,10 @@ fn a_new_signature_mode_closes_the_next_level() {
 #[test]
 fn enrolling_in_another_mode_closes_the_next_level() {
     let mut agreed = Agreed::with(Enrollment {
-        signatures: SignatureMode::Deterministic,
+        policy: Policy {
+            signatures: SignatureMode::Deterministic,
+            ..enrollment().policy
+        },
         ..enrollment()
     });
     agreed.ask((10, 0), 1);
@@ -350,9 +356,12 @@ fn one_kind_can_be_raised_and_nothing_can_be_lowered() {
 fn a_companion_key_must_be_bls_and_sign_only_attestations() {
     let companion = |public_key, kinds: &[Kind]| {
         let enrollment = Enrollment {
-            role: KeyRole::Companion,
+            policy: Policy {
+                role: KeyRole::Companion,
+                kinds: kinds.iter().copied().collect(),
+                ..enrollment().policy
+            },
             public_key,
-            kinds: kinds.iter().copied().collect(),
             ..enrollment()
         };
         Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
@@ -380,7 +389,10 @@ fn the_size_of_a_command_is_limited() {
         |enrollment| Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)));
     let authorized = vec![key(); AUTHORIZED_KEYS_MAX + 1];
     let answer = enroll(Enrollment {
-        authorized_keys: authorized,
+        policy: Policy {
+            authorized_keys: authorized,
+            ..enrollment().policy
+        },
         ..enrollment()
     });
     assert_eq!(

@@ -5,7 +5,7 @@ mod authorized_keys;
 
 use raft_store::command::{Advance, Enrollment, OperatorCommand, Refusal};
 use raft_store::policy::{self, PolicyDecision, ProveRequest, Request, Requester};
-use raft_store::state::KeyRole;
+use raft_store::state::{KeyRole, Policy};
 use tezos::message::SignableMessage;
 use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, Signature, authentication};
 
@@ -14,7 +14,10 @@ use crate::requests::{self, Agreed, CHAIN, OTHER_CHAIN, level_round, listed, mes
 /// Returns a baker's key that may sign from level 1 on.
 fn enrollment() -> Enrollment {
     Enrollment {
-        chains: listed(&[(CHAIN, 1)]),
+        policy: Policy {
+            chains: listed(&[(CHAIN, 1)]),
+            ..requests::enrollment().policy
+        },
         ..requests::enrollment()
     }
 }
@@ -141,8 +144,11 @@ fn an_allowed_message_is_a_consensus_message_or_another() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            operations,
-            ballots: votes,
+            policy: Policy {
+                operations,
+                ballots: votes,
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -158,7 +164,10 @@ fn only_listed_kinds_chains_and_operations_are_allowed() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            kinds,
+            policy: Policy {
+                kinds,
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -173,7 +182,10 @@ fn only_listed_kinds_chains_and_operations_are_allowed() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            chains,
+            policy: Policy {
+                chains,
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -191,8 +203,11 @@ fn only_listed_kinds_chains_and_operations_are_allowed() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            operations,
-            ballots: votes,
+            policy: Policy {
+                operations,
+                ballots: votes,
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -211,8 +226,11 @@ fn a_companion_key_signs_only_tz4_attestations() {
     let baker = Baker::new(
         &secret,
         Enrollment {
-            role,
-            kinds,
+            policy: Policy {
+                role,
+                kinds,
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );
@@ -282,7 +300,10 @@ fn a_proof_of_possession_is_authenticated_as_in_octez() {
     let baker = Baker::new(
         &own,
         Enrollment {
-            authorized_keys: vec![client.public_key().clone()],
+            policy: Policy {
+                authorized_keys: vec![client.public_key().clone()],
+                ..enrollment().policy
+            },
             ..enrollment()
         },
     );

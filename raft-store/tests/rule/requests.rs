@@ -9,7 +9,9 @@ use raft_store::command::{
 use raft_store::lost_cluster::{LostCluster, LostNode};
 use raft_store::member::{Fingerprint, Member};
 use raft_store::rules;
-use raft_store::state::{Chains, HighWatermark, KeyRole, SignatureMode, State, WatermarkState};
+use raft_store::state::{
+    Chains, HighWatermark, KeyRole, Policy, SignatureMode, State, WatermarkState,
+};
 use tezos::{
     ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey,
     Signature,
@@ -68,13 +70,15 @@ pub(crate) fn enrollment() -> Enrollment {
     Enrollment {
         generation: 0,
         public_key: key(),
-        role: KeyRole::Baker,
-        signatures: SignatureMode::Recorded,
-        kinds: Kind::ALL.iter().copied().collect(),
-        operations: BTreeSet::new(),
-        ballots: BTreeSet::new(),
-        chains: listed(&[(CHAIN, 0)]),
-        authorized_keys: Vec::new(),
+        policy: Policy {
+            role: KeyRole::Baker,
+            signatures: SignatureMode::Recorded,
+            kinds: Kind::ALL.iter().copied().collect(),
+            operations: BTreeSet::new(),
+            ballots: BTreeSet::new(),
+            chains: listed(&[(CHAIN, 0)]),
+            authorized_keys: Vec::new(),
+        },
         imports: Vec::new(),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft_store::command::{Advance, ApplyOutcome, Edit, PermitSubject, Refusal};
-use raft_store::state::{CHAINS_MAX, Chains, SignatureMode};
+use raft_store::state::{CHAINS_MAX, Chains, Policy, SignatureMode};
 use tezos::{Ballot, ChainId, Kind, Level, OperationName};
 
 use crate::requests::{
@@ -308,7 +308,10 @@ fn only_a_bls_key_can_prove_possession() {
     let bls = bls_key();
     let mut agreed = Agreed::with(raft_store::command::Enrollment {
         public_key: bls.clone(),
-        signatures: SignatureMode::Deterministic,
+        policy: Policy {
+            signatures: SignatureMode::Deterministic,
+            ..enrollment().policy
+        },
         ..enrollment()
     });
     let yes = ApplyOutcome::Permitted { digest: message(1) };

@@ -14,7 +14,7 @@ use raft_store::audit::{AuditEvent, AuditSink, Auditor};
 use raft_store::command::{Action, Advance, Enrollment, OperatorCommand, Proposal, Record};
 use raft_store::data_dir::DataDir;
 use raft_store::memory::MemoryDisk;
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Entry, EntryPayload, Vote};
 use tezos::{ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, Round, SecretKey};
@@ -110,13 +110,15 @@ fn enroll(key: &PublicKey) -> Action {
     Action::Command(OperatorCommand::Enroll(Box::new(Enrollment {
         generation: 0,
         public_key: key.clone(),
-        role: KeyRole::Baker,
-        signatures: SignatureMode::Recorded,
-        kinds: Kind::ALL.iter().copied().collect(),
-        operations: BTreeSet::new(),
-        ballots: BTreeSet::new(),
-        chains: Chains::Listed(BTreeMap::from([(CHAIN, Level::ZERO)])),
-        authorized_keys: Vec::new(),
+        policy: Policy {
+            role: KeyRole::Baker,
+            signatures: SignatureMode::Recorded,
+            kinds: Kind::ALL.iter().copied().collect(),
+            operations: BTreeSet::new(),
+            ballots: BTreeSet::new(),
+            chains: Chains::Listed(BTreeMap::from([(CHAIN, Level::ZERO)])),
+            authorized_keys: Vec::new(),
+        },
         imports: Vec::new(),
     })))
 }

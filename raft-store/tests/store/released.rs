@@ -46,7 +46,7 @@ fn the_data_of_every_released_version_is_whole_r34() {
                     highest.level >= Level::new(20).unwrap(),
                     "{place}: {hash} {highest}"
                 );
-                let may_vote = key.ballots == BTreeSet::from([Ballot::Yay]);
+                let may_vote = key.policy.ballots == BTreeSet::from([Ballot::Yay]);
                 assert_eq!(
                     may_vote,
                     hash.curve() == Curve::Secp256k1,

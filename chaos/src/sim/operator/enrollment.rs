@@ -2,7 +2,7 @@
 
 use checker::history::{self, HighWatermark};
 use raft_store::command::{Enrollment, ImportedWatermark};
-use raft_store::state::{Chains, KeyRole};
+use raft_store::state::{Chains, KeyRole, Policy};
 use tezos::{ChainId, Kind, Level, Round};
 
 use crate::convert;
@@ -31,13 +31,13 @@ pub fn history_key(plan: &KeyPlan) -> Option<history::Key> {
 /// Returns an enrolled key as the checker reads it.
 pub fn key_of(enrollment: &Enrollment) -> history::Key {
     let first = |chain: ChainId| {
-        let level = enrollment.chains.first_level(chain)?;
+        let level = enrollment.policy.chains.first_level(chain)?;
         Some((chain.to_string(), level.get().into()))
     };
     history::Key {
         key: enrollment.public_key.hash().to_string(),
         public_key: enrollment.public_key.to_string(),
-        signatures: convert::signature_mode(enrollment.signatures),
+        signatures: convert::signature_mode(enrollment.policy.signatures),
         first_levels: [MAINNET, OTHER_CHAIN]
             .into_iter()
             .filter_map(first)
@@ -70,13 +70,15 @@ pub(super) fn enrollment(
     Some(Enrollment {
         generation,
         public_key: pair.public().clone(),
-        role: KeyRole::Baker,
-        signatures: plan.signatures,
-        kinds: Kind::ALL.iter().copied().collect(),
-        operations: [].into(),
-        ballots: [].into(),
-        chains,
-        authorized_keys: Vec::new(),
+        policy: Policy {
+            role: KeyRole::Baker,
+            signatures: plan.signatures,
+            kinds: Kind::ALL.iter().copied().collect(),
+            operations: [].into(),
+            ballots: [].into(),
+            chains,
+            authorized_keys: Vec::new(),
+        },
         imports: imports.into_iter().collect(),
     })
 }

@@ -36,7 +36,7 @@ pub(super) async fn look(
         return Ok(());
     }
     let all = node.watermarks().await?.keys;
-    let enabled: Vec<_> = all.iter().filter(|key| key.policy.enabled).collect();
+    let enabled: Vec<_> = all.iter().filter(|key| key.enrolled.enabled).collect();
     let hashes: Vec<_> = enabled.iter().map(|key| key.public_key_hash).collect();
     if let Some(chain) = &config.octez_node {
         let compared = async {
@@ -78,7 +78,11 @@ pub(super) async fn look(
         );
     }
     let votes = enabled.iter().filter_map(|key| {
-        voting_command(key.public_key_hash, key.policy.role, &key.policy.operations)
+        voting_command(
+            key.public_key_hash,
+            key.enrolled.policy.role,
+            &key.enrolled.policy.operations,
+        )
     });
     findings.add(
         "no key is kept from voting",
@@ -113,7 +117,7 @@ fn signing(findings: &mut Findings, status: &Status, keys: &[&ExportedKey]) {
     let signing = &status.signing;
     let signed = keys
         .iter()
-        .flat_map(|key| &key.policy.watermarks)
+        .flat_map(|key| &key.enrolled.watermarks)
         .filter(|watermark| !watermark.closed);
     let last = signing
         .last_signature_s
@@ -237,13 +241,13 @@ async fn bakers_keys(
         let next = match enrolled
             .iter()
             .find(|key| key.public_key_hash == hash)
-            .map(|key| &key.policy)
+            .map(|key| &key.enrolled)
         {
             None => "is not enrolled. Run here:\n  quorate key add".to_owned(),
             Some(policy) if !policy.enabled => {
                 format!("is disabled. If no other signer has it, run:\n  quorate key enable {hash}")
             }
-            Some(policy) if policy.chains.first_level(id).is_none() => {
+            Some(policy) if policy.policy.chains.first_level(id).is_none() => {
                 format!("may not sign on {id}. Run:\n  quorate key edit {hash} --chain {id}=LEVEL")
             }
             Some(_) => continue,
@@ -289,7 +293,7 @@ async fn other_signers(
             .keys
             .iter()
             .filter(|key| key.public_key_hash == *hash)
-            .flat_map(|key| &key.policy.watermarks);
+            .flat_map(|key| &key.enrolled.watermarks);
         if !watermarks.any(|watermark| watermark.chain == id && watermark.level >= level) {
             problems.push(format!(
                 "You can get slashed: another signer has attested level {level} with\n{hash}. Unless you have just stopped it, run here now:\n  quorate key disable {hash}"

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use node::admin::{AdminClient, EXPORT_FORMAT, Status, WatermarkExport, duration};
 use node::config::Config;
 use node::exit::ExitError;
-use node::input;
 use node::octez_node::OctezNode;
 use node::peers::tls_transport;
 use raft_store::command::{Enrollment, OperatorCommand};
@@ -52,7 +51,7 @@ impl Args {
     async fn recover(self, node: AdminClient, old: OldCluster) -> Result<(), ExitError> {
         check_new(&node.status().await?, &old)?;
         check_off(&old).await?;
-        for key in old.keys.values().filter(|key| !key.policy.enabled) {
+        for key in old.keys.values().filter(|key| !key.enrolled.enabled) {
             let hash = key.public_key_hash;
             output::note(&format!("{hash} was disabled, and is not enrolled"));
         }
@@ -87,7 +86,7 @@ impl Args {
             let hash = enrollment.public_key.hash();
             if let Some(enrolled) = reports.enrolled(hash) {
                 if enrolled.enabled {
-                    old.check_above(hash, &enrolled.chains)?;
+                    old.check_above(hash, &enrolled.policy.chains)?;
                     output::line(&format!(
                         "{hash} is already enrolled, and keeps its first level"
                     ));
@@ -200,7 +199,7 @@ fn show_old_nodes(status: &Status) {
 
 fn describe(enrollment: &Enrollment) -> String {
     let hash = enrollment.public_key.hash();
-    match &enrollment.chains {
+    match &enrollment.policy.chains {
         Chains::Any { first_level } => {
             format!("{hash} signs on any chain from level {first_level}")
         }

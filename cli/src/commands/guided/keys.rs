@@ -176,7 +176,7 @@ impl Add {
                 .filter_map(|key| key.enrolled);
             keys.extend(
                 old.flatten()
-                    .chain(policies.flat_map(|policy| policy.authorized_keys)),
+                    .chain(policies.flat_map(|policy| policy.policy.authorized_keys)),
             );
             keys.sort_by_key(PublicKey::hash);
             keys.dedup();
@@ -208,9 +208,9 @@ pub(super) async fn enabled(
         .await?
         .keys
         .into_iter()
-        .filter(|key| key.policy.enabled);
+        .filter(|key| key.enrolled.enabled);
     Ok(keys
-        .map(|key| (key.public_key_hash, key.policy.role))
+        .map(|key| (key.public_key_hash, key.enrolled.policy.role))
         .unzip())
 }
 
@@ -226,7 +226,7 @@ pub(super) async fn first_level(
     );
     let first = keys
         .iter()
-        .filter_map(|key| reports.enrolled(*key)?.chains.first_level(id))
+        .filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(id))
         .max()?
         .get();
     Some((first, first.checked_sub(head.get())?.saturating_add(5) / 10))

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use node::exit::{Exit, ExitError};
 use node::invitation::short;
+use node::load_balancers;
 use node::octez_node::OctezNode;
-use node::{input, load_balancers};
 use raft_store::state::KeyRole;
 
 use super::baker::{self, Baker};
@@ -236,7 +236,7 @@ impl Setup {
         let old_keys = old
             .iter()
             .flat_map(|old| old.keys.values())
-            .filter(|key| key.policy.enabled);
+            .filter(|key| key.enrolled.enabled);
         let lost: Vec<_> = old_keys
             .map(|key| key.public_key_hash)
             .filter(|key| reports.enrolled(*key).is_none())
@@ -245,7 +245,7 @@ impl Setup {
         let lacks = |key| {
             policies
                 .clone()
-                .any(|policy| !policy.authorized_keys.contains(key))
+                .any(|policy| !policy.policy.authorized_keys.contains(key))
         };
         if let Some(key) = add.authorized_key.iter().find(|key| lacks(key)) {
             let what = format!(
@@ -253,7 +253,8 @@ impl Setup {
             );
             return Err(ExitError::failed(what));
         }
-        let is_done = old.is_some() || policies.any(|policy| policy.role != KeyRole::Companion);
+        let is_done =
+            old.is_some() || policies.any(|policy| policy.policy.role != KeyRole::Companion);
         if self.no_key || lost.is_empty() && is_done {
             return recover::close(machine).map(|()| None);
         }

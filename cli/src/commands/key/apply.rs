@@ -94,9 +94,9 @@ async fn keep_silent(
 ) -> Result<Vec<String>, ExitError> {
     let changed = wanted.iter_mut().filter_map(|declared| {
         let key = declared.enrollment.public_key.hash();
-        let (enrolled, chains) = (now.enrolled(key)?, &mut declared.enrollment.chains);
+        let (enrolled, chains) = (now.enrolled(key)?, &mut declared.enrollment.policy.chains);
         let enables = declared.enabled && !enrolled.enabled;
-        (enables || enrolled.chains != *chains).then_some((key, enables, enrolled, chains))
+        (enables || enrolled.policy.chains != *chains).then_some((key, enables, enrolled, chains))
     });
     let (changed, mut notes): (Vec<_>, _) = (changed.collect(), Vec::new());
     if !changed.is_empty() {

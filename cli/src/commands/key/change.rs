@@ -13,7 +13,7 @@ use raft_store::state::Chains;
 use serde::Serialize;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use super::super::args::Policy;
+use super::super::args::PolicyArgs;
 use super::super::{output, with_node};
 use super::silence::Silence;
 use super::{check, old_signer};
@@ -39,7 +39,7 @@ pub(in crate::commands) struct Edit {
     #[command(flatten)]
     args: KeyArgs,
     #[command(flatten)]
-    policy: Policy,
+    policy: PolicyArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -76,7 +76,7 @@ impl Edit {
         }
         let question = format!("Apply these changes to {key}?");
         args.run(file, &question, |enrolled, generation| {
-            for line in describe::edit(enrolled, &edit) {
+            for line in describe::edit(&enrolled.policy, &edit) {
                 output::note(&line);
             }
             warn_of_losses(enrolled, &edit);
@@ -103,7 +103,7 @@ pub(super) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
 /// Returns what an edit removes from lists, as options.
 fn lost(enrolled: &KeyPolicyReport, edit: &KeyEdit) -> Vec<String> {
     let mut chains = Vec::new();
-    if let (Chains::Listed(old), Some(new)) = (&enrolled.chains, &edit.chains) {
+    if let (Chains::Listed(old), Some(new)) = (&enrolled.policy.chains, &edit.chains) {
         let lost = old
             .iter()
             .filter(|(chain, _)| new.first_level(**chain).is_none());
@@ -111,12 +111,16 @@ fn lost(enrolled: &KeyPolicyReport, edit: &KeyEdit) -> Vec<String> {
     }
     [
         chains,
-        removed("kind", &enrolled.kinds, edit.kinds.as_ref()),
-        removed("operation", &enrolled.operations, edit.operations.as_ref()),
-        removed("ballot", &enrolled.ballots, edit.ballots.as_ref()),
+        removed("kind", &enrolled.policy.kinds, edit.kinds.as_ref()),
+        removed(
+            "operation",
+            &enrolled.policy.operations,
+            edit.operations.as_ref(),
+        ),
+        removed("ballot", &enrolled.policy.ballots, edit.ballots.as_ref()),
         removed(
             "authorized-key",
-            &enrolled.authorized_keys,
+            &enrolled.policy.authorized_keys,
             edit.authorized_keys.as_ref(),
         ),
     ]
@@ -176,9 +180,9 @@ impl Enable {
             // After the question, because it may have been open for long.
             if !enrolled.enabled {
                 let silence = Silence::find(file, &node, head.as_ref()).await?;
-                let mut chains = enrolled.chains.clone();
+                let mut chains = enrolled.policy.chains.clone();
                 let text = silence.begin(key, enrolled, &mut chains)?;
-                if chains != enrolled.chains {
+                if chains != enrolled.policy.chains {
                     let edit = Box::new(KeyEdit {
                         chains: Some(chains),
                         ..KeyEdit::default()

@@ -85,7 +85,7 @@ pub(in crate::commands) async fn enabled_keys(
              status`",
         ));
     }
-    let enabled = state.keys.iter().filter(|key| key.policy.enabled);
+    let enabled = state.keys.iter().filter(|key| key.enrolled.enabled);
     Ok(enabled.map(|key| key.public_key_hash).collect())
 }
 

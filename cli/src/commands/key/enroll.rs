@@ -13,7 +13,7 @@ use tezos::{
     ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round,
 };
 
-use super::super::args::{KeyRef, Policy};
+use super::super::args::{KeyRef, PolicyArgs};
 use super::super::{output, with_node};
 use super::apply::check_plan;
 use super::change::warn_of_losses;
@@ -21,7 +21,7 @@ use super::check;
 use super::imported::{self, WatermarkSource};
 use super::old_signer::{self, OldSigner};
 use super::signer_files::now;
-use crate::keys_file::plan::{self, Step};
+use crate::keys_file::plan::Step;
 use crate::keys_file::{self, warnings};
 use crate::migrate;
 
@@ -62,7 +62,7 @@ pub(in crate::commands) struct Args {
     #[arg(long, value_name = "URL")]
     old_signer: Vec<OldSigner>,
     #[command(flatten)]
-    policy: Policy,
+    policy: PolicyArgs,
     /// Fail if the key has changed since generation N; 0 for a new key
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
@@ -123,9 +123,11 @@ impl Args {
                 several => output::line(&format!("done: {} keys are enrolled", several.len())),
             }
             for key in &enrollments {
-                if let Some(command) =
-                    voting_command(key.public_key.hash(), key.role, &key.operations)
-                {
+                if let Some(command) = voting_command(
+                    key.public_key.hash(),
+                    key.policy.role,
+                    &key.policy.operations,
+                ) {
                     output::note(&format!("to let this key vote and stake, run `{command}`"));
                 }
             }
@@ -233,7 +235,7 @@ impl Args {
             if let OperatorCommand::Enroll(wanted) = &step.command
                 && let Some(enrolled) = now.enrolled(wanted.public_key.hash())
             {
-                warn_of_losses(enrolled, &plan::difference(enrolled, wanted));
+                warn_of_losses(enrolled, &Edit::between(&enrolled.policy, &wanted.policy));
             }
         }
         let warnings = warnings::of(now, steps.iter().map(|step| &step.command));
@@ -314,6 +316,6 @@ fn is_unchanged(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
     };
     enrolled.enabled
         && !wanted.imports.is_empty()
-        && plan::difference(enrolled, wanted) == Edit::default()
+        && Edit::between(&enrolled.policy, &wanted.policy) == Edit::default()
         && wanted.imports.iter().all(is_covered)
 }

@@ -48,7 +48,7 @@ fn print(report: &KeyReport) {
             "  next: `quorate key enable {hash}` signs with it again, if no other signer has it"
         ));
     }
-    for line in describe::policy(enrolled) {
+    for line in describe::policy(&enrolled.policy) {
         output::line(&line);
     }
     for watermark in &enrolled.watermarks {

@@ -107,7 +107,7 @@ impl Silence {
         now: &KeyPolicyReport,
         chains: &mut Chains,
     ) -> Option<String> {
-        let has = now.chains.first_level(self.chain?)?;
+        let has = now.policy.chains.first_level(self.chain?)?;
         let lowest = self.first.as_ref().map_or(has, |first| has.min(*first));
         let level = self.level(now, chains).filter(|level| **level < lowest)?;
         *level = lowest;

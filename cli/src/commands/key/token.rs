@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hsm::parent::{Ceremony, LoginLock};
-use hsm::{HsmError, HsmErrorKind, KeyName, NewKey};
+use hsm::{KeyName, NewKey};
 use node::config::{Config, TokenSource};
 use node::exit::{Exit, ExitError};
 use node::keys::file_lock::FileLock;

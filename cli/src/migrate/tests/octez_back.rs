@@ -8,7 +8,7 @@ use raft_store::command::{
 };
 use raft_store::data_dir::PeerRecords;
 use raft_store::rules;
-use raft_store::state::{Chains, KeyRole, SignatureMode, State};
+use raft_store::state::{Chains, KeyRole, Policy, SignatureMode, State};
 use tezos::{Curve, Digest, LevelRound, PublicKey, Signature};
 
 use super::*;
@@ -31,13 +31,15 @@ fn enroll(imports: Vec<ImportedWatermark>, chains: Chains) -> State {
     let enrollment = Enrollment {
         generation: 0,
         public_key,
-        role: KeyRole::Baker,
-        signatures: SignatureMode::Recorded,
-        kinds: Kind::ALL.iter().copied().collect(),
-        operations: std::collections::BTreeSet::default(),
-        ballots: std::collections::BTreeSet::default(),
-        chains,
-        authorized_keys: Vec::new(),
+        policy: Policy {
+            role: KeyRole::Baker,
+            signatures: SignatureMode::Recorded,
+            kinds: Kind::ALL.iter().copied().collect(),
+            operations: std::collections::BTreeSet::default(),
+            ballots: std::collections::BTreeSet::default(),
+            chains,
+            authorized_keys: Vec::new(),
+        },
         imports,
     };
     let mut state = State::default();
@@ -141,7 +143,7 @@ fn an_export_is_imported_with_the_same_watermarks_r42() {
     let again = enroll(imports.clone(), first_levels(&imports).unwrap());
     let level_rounds = |key: &ExportedKey| {
         let level_rounds = key
-            .policy
+            .enrolled
             .watermarks
             .iter()
             .map(|watermark| (watermark.kind, watermark.level, watermark.round));
@@ -150,7 +152,7 @@ fn an_export_is_imported_with_the_same_watermarks_r42() {
     assert_eq!(level_rounds(&only_key(&again)), level_rounds(&key));
     assert!(
         only_key(&again)
-            .policy
+            .enrolled
             .watermarks
             .iter()
             .all(|watermark| watermark.closed)

@@ -7,7 +7,7 @@ use raft_store::command::{ApplyOutcome as Applied, Enrollment, OperatorCommand};
 use raft_store::identity::ClusterState;
 use raft_store::memory::MemoryDisk;
 use raft_store::runtime;
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Curve, Kind, Level, PublicKey, PublicKeyHash, Signature};
 use tokio::time::{Instant, timeout};
 
@@ -84,15 +84,17 @@ async fn enroll(node: &Node, public_key: PublicKey) {
     let enrollment = OperatorCommand::Enroll(Box::new(Enrollment {
         generation: 0,
         public_key,
-        role: KeyRole::Baker,
-        signatures: SignatureMode::Deterministic,
-        kinds: [Kind::Attestation].into(),
-        operations: [].into(),
-        ballots: [].into(),
-        chains: Chains::Any {
-            first_level: Level::ZERO,
+        policy: Policy {
+            role: KeyRole::Baker,
+            signatures: SignatureMode::Deterministic,
+            kinds: [Kind::Attestation].into(),
+            operations: [].into(),
+            ballots: [].into(),
+            chains: Chains::Any {
+                first_level: Level::ZERO,
+            },
+            authorized_keys: vec![],
         },
-        authorized_keys: vec![],
         imports: vec![],
     }));
     let proposed = node.cluster.propose(enrollment, Instant::now() + PATIENCE);

@@ -12,7 +12,7 @@ use raft_store::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::policy::{self, PolicyDecision, Request};
 use raft_store::replica::{CommitError, GrantDecision};
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
 use tempfile::TempDir;
 use tezos::message::SignableMessage;
 use tezos::{Curve, Kind, Level, PublicKeyHash, SecretKey};
@@ -136,15 +136,17 @@ impl World {
         OperatorCommand::Enroll(Box::new(Enrollment {
             generation: 0,
             public_key: self.key.public_key().clone(),
-            role: KeyRole::Baker,
-            signatures: SignatureMode::Deterministic,
-            kinds: [Kind::Block, Kind::Preattestation, Kind::Attestation].into(),
-            operations: [].into(),
-            ballots: [].into(),
-            chains: Chains::Any {
-                first_level: Level::new(0).unwrap(),
+            policy: Policy {
+                role: KeyRole::Baker,
+                signatures: SignatureMode::Deterministic,
+                kinds: [Kind::Block, Kind::Preattestation, Kind::Attestation].into(),
+                operations: [].into(),
+                ballots: [].into(),
+                chains: Chains::Any {
+                    first_level: Level::new(0).unwrap(),
+                },
+                authorized_keys: vec![],
             },
-            authorized_keys: vec![],
             imports: vec![],
         }))
     }

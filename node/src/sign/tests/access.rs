@@ -50,7 +50,7 @@ async fn only_authorized_clients_get_a_signature() {
     let client = tezos::SecretKey::generate(Curve::Secp256k1).unwrap();
     let world = World::start(3, &[signer.shared()]).await;
     let mut enrollment = world::enrollment(&signer.key(), SignatureMode::Deterministic);
-    enrollment.authorized_keys = vec![client.public_key().clone()];
+    enrollment.policy.authorized_keys = vec![client.public_key().clone()];
     world
         .command(OperatorCommand::Enroll(Box::new(enrollment)))
         .await;
@@ -154,7 +154,7 @@ async fn a_follower_forwards_the_authentication_of_a_proof() {
     let client = tezos::SecretKey::generate(Curve::Ed25519).unwrap();
     let world = World::start(3, &[bls.shared()]).await;
     let mut enrollment = world::enrollment(&bls.key(), SignatureMode::Deterministic);
-    enrollment.authorized_keys = vec![client.public_key().clone()];
+    enrollment.policy.authorized_keys = vec![client.public_key().clone()];
     world
         .command(OperatorCommand::Enroll(Box::new(enrollment)))
         .await;

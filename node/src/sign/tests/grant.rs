@@ -15,7 +15,7 @@ async fn start(count: u64, curve: Curve, signatures: SignatureMode) -> (World, S
     let world = World::start(count, &[]).await;
     let secret = SecretKey::generate(curve).unwrap();
     let mut enrollment = world::enrollment(secret.public_key(), signatures);
-    enrollment.operations = [OperationName::FailingNoop].into();
+    enrollment.policy.operations = [OperationName::FailingNoop].into();
     world
         .command(OperatorCommand::Enroll(Box::new(enrollment)))
         .await;

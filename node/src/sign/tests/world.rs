@@ -9,7 +9,7 @@ use raft_store::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use raft_store::memory::MemoryDisk;
 use raft_store::replica::Committed;
 use raft_store::runtime::{self, Seeded};
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Kind, Level, PublicKey};
 use tokio::time::Instant;
 
@@ -175,15 +175,17 @@ pub(crate) fn enrollment(key: &PublicKey, signatures: SignatureMode) -> Enrollme
     Enrollment {
         generation: 0,
         public_key: key.clone(),
-        role: KeyRole::Baker,
-        signatures,
-        kinds: Kind::ALL.iter().copied().collect(),
-        operations: BTreeSet::new(),
-        ballots: BTreeSet::new(),
-        chains: Chains::Any {
-            first_level: Level::ZERO,
+        policy: Policy {
+            role: KeyRole::Baker,
+            signatures,
+            kinds: Kind::ALL.iter().copied().collect(),
+            operations: BTreeSet::new(),
+            ballots: BTreeSet::new(),
+            chains: Chains::Any {
+                first_level: Level::ZERO,
+            },
+            authorized_keys: Vec::new(),
         },
-        authorized_keys: Vec::new(),
         imports: Vec::new(),
     }
 }

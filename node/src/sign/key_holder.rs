@@ -1,0 +1,30 @@
+//! Lets the cluster use the sign path: for the requests that peers forward, and for its own.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tezos::PublicKeyHash;
+
+use super::SignPath;
+use super::client::Sender;
+use crate::cluster::{Forwarded, KeyHolder};
+use crate::keys::KeyStatus;
+use crate::reply::Reply;
+use crate::request::SignerRequest;
+
+impl KeyHolder for SignPath {
+    fn sign(
+        self: Arc<Self>,
+        request: SignerRequest,
+        forwarded: Option<Forwarded>,
+    ) -> BoxFuture<'static, Reply> {
+        let sender = forwarded.map_or_else(Sender::default, |it| Sender::Node(it.from));
+        let within = forwarded.map_or(self.deadline, |it| it.remaining.min(self.deadline));
+        async move { self.run(request, sender, within).await }.boxed()
+    }
+
+    fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus> {
+        self.keyring.status(keys, Some(&self.replica.state()))
+    }
+}
