@@ -113,7 +113,7 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     let Some(mut machine) = Machine::new(node) else {
         return;
     };
-    let settings = "[Service]\nRestartSec=100ms\nLoadCredential=keys:/mnt/keys/password\n";
+    let settings = "[Service]\nExecStopPost=\nLoadCredential=keys:/mnt/keys/password\n";
     machine.write("etc/systemd/system/quorate.service.d/test.conf", settings);
     machine.boot("basic.target").await;
     machine.run(&format!("{MOUNT}mount node /var/lib/quorate"));
