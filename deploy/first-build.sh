@@ -21,6 +21,7 @@ crates=$!
 
 # A terminal shows one line that changes; a log gets a line every 30 seconds.
 if [ -t 1 ]; then every=1 end='\r'; else every=30 end='\n'; fi
+if [ -n "${ROCKSDB_UNOPTIMIZED:-}" ]; then minutes=3; else minutes=8; fi
 start=$(date +%s)
 shown=0
 while kill -0 $rocksdb 2>/dev/null || kill -0 $crates 2>/dev/null; do
@@ -28,7 +29,7 @@ while kill -0 $rocksdb 2>/dev/null || kill -0 $crates 2>/dev/null; do
 	if [ $seconds -ge $shown ]; then
 		# Cargo prints: Building [====>    ] 120/276: rustls, tokio
 		steps=$(tr '\r' '\n' <"$logs/crates" | sed -n 's/.*\] \([0-9]*\)\/\([0-9]*\): .*/\1 of \2/p' | tail -n 1)
-		printf "The first build takes about 5 minutes on 2 cores: %d:%02d, step %s $end" \
+		printf "The first build takes about $minutes minutes on 2 cores: %d:%02d, step %s $end" \
 			$((seconds / 60)) $((seconds % 60)) "${steps:-0}"
 		shown=$((shown + every))
 	fi

@@ -4,17 +4,28 @@
 #
 #   deploy/rocksdb.sh            compiles the archive if it is missing
 #   deploy/rocksdb.sh --path     only prints the directory
+#
+# With ROCKSDB_UNOPTIMIZED, it takes 1 minute if clang is installed. That is enough for a first try.
 set -eu
 cd "$(dirname "$0")/.."
 
 compiler=${CXX:-c++}
+level=1
+if [ -n "${ROCKSDB_UNOPTIMIZED:-}" ]; then
+	level=0
+	# On some systems, clang has no C++ library.
+	if [ -z "${CXX:-}" ] && echo '#include <span>' | clang++ -std=c++20 -fsyntax-only -x c++ - 2>/dev/null; then
+		compiler=clang++
+	fi
+fi
 version=$(awk '/^name = "librocksdb-sys"/ { getline; gsub(/version = |"/, ""); print }' Cargo.lock)
 # The directory changes with the version, the compiler and the flags, which are in this file.
 built_by=$({ $compiler --version; cat deploy/rocksdb.sh; } | cksum | cut -d ' ' -f 1)
-out=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}/rocksdb-$version-$built_by
+out=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}/rocksdb-$version-O$level-$built_by
 
 if [ "${1:-}" != --path ] && [ ! -e "$out/librocksdb.a" ]; then
-	manifest=$(cargo metadata --locked --format-version 1 | grep -o '"manifest_path":"[^"]*/librocksdb-sys-[^"]*"' | cut -d '"' -f 4)
+	manifest=$(cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
+		grep -o '"manifest_path":"[^"]*/librocksdb-sys-[^"]*"' | cut -d '"' -f 4)
 	mkdir -p "${out%/*}"
 	parts=$(mktemp -d "$out.XXXXXX")
 	trap 'rm -rf "$parts"' EXIT
@@ -30,7 +41,7 @@ if [ "${1:-}" != --path ] && [ ! -e "$out/librocksdb.a" ]; then
 	at_once=$(awk -v cores="$(nproc)" '/^MemAvailable/ { n = int($2 / 2500000); print n < 1 ? 1 : n < cores ? n : cores }' /proc/meminfo)
 	# shellcheck disable=SC2086 # $compiler may contain options.
 	printf '%s\n' "$parts"/*.cc | xargs -P "$at_once" -I '{}' $compiler -c '{}' -o '{}.o' \
-		-std=c++20 -include cstdint -O1 -fPIC -ffunction-sections -fdata-sections -w -DNDEBUG=1 \
+		-std=c++20 -include cstdint -O$level -fPIC -ffunction-sections -fdata-sections -w -DNDEBUG=1 \
 		-DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX \
 		-DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT \
 		-DROCKSDB_RANGESYNC_PRESENT \
