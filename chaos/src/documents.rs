@@ -36,28 +36,27 @@ fn is_test(name: &str) -> bool {
 fn every_test_and_scenario_in_the_docs_exists() {
     let mut source = String::new();
     sources(&root(), &mut source);
-    for page in ["docs/requirements.md", "docs/reliability.md"] {
-        let text = fs::read_to_string(root().join(page)).unwrap();
-        let tests: BTreeSet<&str> = text.lines().flat_map(|line| between(line, '`')).collect();
-        for test in tests.into_iter().filter(|name| is_test(name)) {
-            let exists = source.contains(&format!("fn {test}("));
-            assert!(exists, "{page} names the test {test}, which does not exist");
-        }
-        let rows = text.lines().filter(|line| line.starts_with("| R"));
-        for scenario in rows.flat_map(|line| between(line, '"')) {
-            let exists = source.contains(&format!("name: \"{scenario}\""));
-            assert!(
-                exists,
-                "{page} names the scenario {scenario:?}, which does not exist"
-            );
-        }
+    let page = "docs/dev/requirements.md";
+    let text = fs::read_to_string(root().join(page)).unwrap();
+    let tests: BTreeSet<&str> = text.lines().flat_map(|line| between(line, '`')).collect();
+    for test in tests.into_iter().filter(|name| is_test(name)) {
+        let exists = source.contains(&format!("fn {test}("));
+        assert!(exists, "{page} names the test {test}, which does not exist");
+    }
+    let rows = text.lines().filter(|line| line.starts_with("| R"));
+    for scenario in rows.flat_map(|line| between(line, '"')) {
+        let exists = source.contains(&format!("name: \"{scenario}\""));
+        assert!(
+            exists,
+            "{page} names the scenario {scenario:?}, which does not exist"
+        );
     }
 }
 
 /// The table of requirements has a test for each of them, or "none" and a reason.
 #[test]
 fn every_requirement_has_a_test_or_a_reason() {
-    let text = fs::read_to_string(root().join("docs/requirements.md")).unwrap();
+    let text = fs::read_to_string(root().join("docs/dev/requirements.md")).unwrap();
     let mut number = 0;
     for line in text.lines().filter(|line| line.starts_with("| R")) {
         number += 1;
@@ -78,28 +77,16 @@ fn every_requirement_has_a_test_or_a_reason() {
 
 #[test]
 fn every_file_that_the_docs_name_exists() {
-    let documents = [
-        "README.md",
-        "CONTRIBUTING.md",
-        "SECURITY.md",
-        "docs/install.md",
-        "docs/by-hand.md",
-        "docs/new-keys.md",
-        "docs/threats.md",
-        "docs/operations.md",
-        "docs/migrate.md",
-        "docs/keys.md",
-        "docs/runbook.md",
-        "docs/protocols.md",
-        "docs/chaos.md",
-        "docs/reliability.md",
-        "docs/requirements.md",
-        "docs/architecture.md",
-        "docs/client.md",
-        "CHANGELOG.md",
-    ];
-    for document in documents {
-        let path = root().join(document);
+    let files = ["", "docs", "docs/dev"].map(|dir| fs::read_dir(root().join(dir)).unwrap());
+    let files = files.into_iter().flatten().map(|file| file.unwrap().path());
+    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+    for path in files.filter(|path| path.extension().is_some_and(|end| end == "md")) {
+        let document = path.strip_prefix(root()).unwrap().display().to_string();
+        let is_listed = readme.contains(&format!("]({document}) |"));
+        assert!(
+            is_listed || !document.starts_with("docs"),
+            "the table in README.md lacks {document}"
+        );
         let text = fs::read_to_string(&path).unwrap();
         for name in text.lines().flat_map(|line| between(line, '`')) {
             let is_source = name.contains('/') && name.ends_with(".rs") && !name.contains('*');

@@ -20,5 +20,5 @@ pub use signer::{Authorized, Client, Options};
 
 // Compiles the example.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/client.md")]
+#[doc = include_str!("../../docs/dev/client.md")]
 struct Page;

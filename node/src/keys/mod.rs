@@ -2,7 +2,7 @@
 //!
 //! A [`Signer`] signs only the message that a grant or a permit owns. A [`Keystore`] has signers.
 //!
-//! `docs/architecture.md` says how to add a kind of keystore.
+//! `docs/dev/architecture.md` says how to add a kind of keystore.
 //!
 //! **Invariant:** no function signs bytes that a caller chooses. Functions that take a message and
 //! a key are private to the signer that took the message out of a grant or a permit.

@@ -25,7 +25,7 @@ use crate::coded_enum::coded_enum;
 use crate::{ChainId, Curve, Digest, LevelRound};
 use reader::Reader;
 
-/// The protocols whose layouts this version knows. `docs/protocols.md` has the details.
+/// The protocols whose layouts this version knows. `docs/dev/messages.md` has the details.
 pub const PROTOCOLS: &str = "023 Seoul, 024 Tallinn and 025 Ushuaia";
 
 coded_enum! {
