@@ -74,9 +74,9 @@ async fn fail_over(cluster: &mut Cluster, leader: u64, follower: u64) -> Result<
         });
         attestations.push(signed.await?);
         if attestations.len() == 1 {
-            let seconds = killed.elapsed().as_secs_f64();
+            let time = killed.elapsed().as_millis();
             print(&format!(
-                "   The next attestation was signed after {seconds:.1} seconds."
+                "   The next attestation was signed after {time} ms."
             ));
         }
     }
