@@ -268,6 +268,8 @@ fn options() -> Options {
     options.set_manual_wal_flush(false);
     // The process also needs files for its connections.
     options.set_max_open_files(OPEN_TABLES_MAX.into());
+    // The default starts 16 threads for each family, which takes longer than opening its few tables.
+    options.set_max_file_opening_threads(1);
     // Limit the size of the directory: logs, manifests and RocksDB's own text log.
     options.set_max_total_wal_size(WAL_LIMIT);
     options.set_write_buffer_size(TABLE_BYTES);
