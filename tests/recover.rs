@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use cli::dev::deadline::wait_for;
+use node::admin::WatermarkExport;
 use tezos::Curve;
 
 use crate::new_node::NewNode;
@@ -65,6 +66,15 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
         "{running}"
     );
     world.kill(2);
+
+    // Versions up to 0.4.0 export this from the disk of a later one.
+    let whole = std::fs::read(&disk).unwrap();
+    let mut empty: WatermarkExport = serde_json::from_slice(&whole).unwrap();
+    empty.keys.clear();
+    std::fs::write(&disk, serde_json::to_vec(&empty).unwrap()).unwrap();
+    let refused = new.process.run(&recover).await.unwrap_err().to_string();
+    assert!(refused.contains("export its disk again"), "{refused}");
+    std::fs::write(&disk, whole).unwrap();
 
     // A key that was enrolled too low must not sign again what the old cluster signed.
     let public = key.to_string();

@@ -26,14 +26,17 @@ pub(crate) fn earlier_builds() -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn a_rolling_upgrade_loses_no_request_r34() {
-    for earlier in earlier_builds() {
+    let builds = earlier_builds();
+    for earlier in &builds {
         for leader_first in [true, false] {
-            upgrade(&earlier, leader_first).await;
+            // One step back is possible, as long as the log format is the same.
+            let goes_back = leader_first && Some(earlier) == builds.last();
+            upgrade(earlier, leader_first, goes_back).await;
         }
     }
 }
 
-async fn upgrade(earlier: &Path, leader_first: bool) {
+async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
     let curves = [Curve::Ed25519, Curve::P256];
     let plan = Plan {
         program: earlier.to_owned(),
@@ -55,12 +58,7 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
         // The package replaces the command before the node restarts.
         let (is_done, status) = world.said(id, &["cluster", "status"]).await;
         assert!(is_done, "{status}");
-        let node = world.cluster.node(id).unwrap();
-        node.signal(Signal::TERM).unwrap();
-        assert!(node.wait_ended(PATIENCE).await.unwrap().success());
-        node.program = quorate().into();
-        node.start().unwrap();
-        world.ready().await;
+        restart(&mut world, id, Path::new(quorate())).await;
         let status = world.quorate(id, &["cluster", "status"]).await;
         let is_mixed = earlier != Path::new(quorate()) && count < 3;
         assert_eq!(status.contains("different versions"), is_mixed, "{status}");
@@ -69,8 +67,21 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
     let logs = world.cluster.nodes().iter().map(NodeProcess::log);
     let mut logs = logs.map(|log| fs::read_to_string(log).unwrap());
     assert!(logs.any(|log| log.contains("new log format format=2")));
+    for id in (1..=3).filter(|_| goes_back) {
+        restart(&mut world, id, earlier).await;
+        more(&signed, 20).await;
+    }
     stop.store(true, Ordering::Relaxed);
     for baker in bakers {
         baker.await.unwrap();
     }
+}
+
+async fn restart(world: &mut World, id: u64, program: &Path) {
+    let node = world.cluster.node(id).unwrap();
+    node.signal(Signal::TERM).unwrap();
+    assert!(node.wait_ended(PATIENCE).await.unwrap().success());
+    node.program = program.to_owned();
+    node.start().unwrap();
+    world.ready().await;
 }

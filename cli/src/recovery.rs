@@ -97,7 +97,7 @@ impl OldCluster {
     /// Combines backups and exports of disks.
     ///
     /// # Errors
-    /// Returns an error if there is none, or if they are of different clusters.
+    /// Returns an error if there is none, if they are of different clusters, or if one is incomplete.
     pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self, ExitError> {
         exports.sort_by_key(|export| export.applied);
         let Some(newest) = exports.last() else {
@@ -111,6 +111,16 @@ impl OldCluster {
             return Err(ExitError::failed(format!(
                 "the backups are of two clusters, {} and {}; recover one after the other",
                 newest.cluster_id, other.cluster_id
+            )));
+        }
+        // A key is never removed. Versions up to 0.4.0 do not find the keys on the disk of a later one.
+        let has_keys = |one: &&WatermarkExport| !one.from_disk && !one.keys.is_empty();
+        let mut later = exports.iter().skip_while(|one| !has_keys(one));
+        if let Some(empty) = later.find(|one| one.from_disk && one.keys.is_empty()) {
+            return Err(ExitError::failed(format!(
+                "the export of node {} has no keys, although an older backup has; export its disk again with \
+                 this version of Quorate",
+                empty.node
             )));
         }
         let disks = exports.iter().filter(|one| one.from_disk);

@@ -39,7 +39,7 @@ pub(crate) trait Database: Debug + Send + Sync {
     fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError>;
 
     /// Queues a batch, and completes `job` once that is written and synced. Without a job, the batch is
-    /// written immediately, and synced with a later one.
+    /// written immediately, perhaps before queued ones, and synced with a later one.
     fn write(&self, batch: Batch, job: Option<Job>) -> io::Result<()>;
 
     /// Syncs everything, and returns the number of the last write that is certainly synced.

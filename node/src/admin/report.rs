@@ -118,7 +118,7 @@ pub(super) fn keys(admin: &Admin) -> KeyReports {
         let watermarks = enrolled.into_iter().flat_map(|key| &key.watermarks);
         let active = watermarks.filter_map(|((chain, kind), watermark)| {
             let at_s = state.as_ref()?.granted_at_s(public_key_hash, *chain, *kind);
-            // After a restart, only the time for the limit of levels is left.
+            // A snapshot has only the time for the limit of levels.
             let at_s = at_s.or_else(|| watermark.granted().0.map(|_| watermark.raised_at_s))?;
             (now_s.saturating_sub(at_s) < ACTIVE_S).then_some(*chain)
         });

@@ -125,7 +125,7 @@ impl<'a> Evidence<'a> {
         let granted =
             watermarks.filter(|(.., watermark)| watermark.state != WatermarkState::Closed);
         let grants = granted.map(|(key, (chain, kind), watermark)| {
-            // After a restart, only the time for the limit of levels is left. It is right for a key that
+            // A snapshot has only the time for the limit of levels. It is right for a key that
             // signs often.
             let raised = Some(watermark.raised_at_s);
             let raised = raised.filter(|at_s| now_s.saturating_sub(*at_s) < QUIET_S);

@@ -146,7 +146,7 @@ impl Today<'_> {
         let watermarks = key.watermarks.iter();
         let granted = watermarks.filter(|(_, watermark)| watermark.granted().0.is_some());
         let times = granted.map(|((chain, kind), watermark)| {
-            // After a restart, only the time for the limit of levels is left.
+            // A snapshot has only the time for the limit of levels.
             let at_s = self.state.granted_at_s(hash, *chain, *kind);
             at_s.unwrap_or(watermark.raised_at_s)
         });

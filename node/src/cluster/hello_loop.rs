@@ -25,35 +25,34 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
     let mut tick = interval(inner.times.heartbeat);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut exchanges = JoinSet::new();
-    // The last exchange with each peer, and when it began. There is one at a time, so that an old
-    // one does not overwrite what a new one found.
-    let mut last = BTreeMap::<u64, (Instant, AbortHandle)>::new();
+    // The last exchange with each peer, and when it began, unless it is outdated. There is one at a time, so
+    // that an old one does not overwrite what a new one found.
+    let mut last = BTreeMap::<u64, (Option<Instant>, AbortHandle)>::new();
     let mut capabilities = inner.capabilities.subscribe();
     let (mut peers, mut trusted) = (inner.peers.changes(), BTreeMap::new());
     loop {
-        tokio::select! {
+        let has_news = tokio::select! {
             // The senders are parts of `inner`, so they exist as long as this loop.
-            _ = capabilities.changed() => last.clear(),
+            _ = capabilities.changed() => true,
             _ = peers.changed() => {
-                let before = std::mem::replace(&mut trusted, inner.peers.trusted_boots());
-                if before == trusted {
-                    continue;
-                }
-                last.clear();
+                std::mem::replace(&mut trusted, inner.peers.trusted_boots()) != trusted
             }
-            _ = tick.tick() => {}
+            Some(_) = exchanges.join_next() => false,
+            _ = tick.tick() => false,
+        };
+        if has_news {
+            last.values_mut().for_each(|(began, _)| *began = None);
         }
-        while exchanges.try_join_next().is_some() {}
         for (id, member) in raft_node.members() {
             let interval = match inner.peers.is_trusted(id) && inner.peers.trusts_this_node(id) {
                 true => inner.times.hello_interval,
                 false => inner.times.heartbeat,
             };
-            let is_over = |(began, task): &(Instant, AbortHandle)| {
-                began.elapsed() >= interval && task.is_finished()
+            let is_over = |(began, task): &(Option<Instant>, AbortHandle)| {
+                began.is_none_or(|began| began.elapsed() >= interval) && task.is_finished()
             };
             if id != raft_node.binding.me && last.get(&id).is_none_or(is_over) {
-                let began = Instant::now();
+                let began = Some(Instant::now());
                 let (inner, raft_node) = (Arc::clone(&inner), Arc::clone(&raft_node));
                 let exchange = within(async move { inner.exchange(&raft_node, id, &member).await });
                 last.insert(id, (began, exchanges.spawn(exchange)));
@@ -81,10 +80,7 @@ impl Inner {
                         .peers
                         .record_exchange(id, member.address, trust, round_trip)
                     {
-                        // The peer is back. It need not wait for the end of a back-off, or for the next
-                        // heartbeat, to learn who leads.
-                        raft_node.raft.trigger().reset_backoff([id]).await.ok();
-                        raft_node.raft.trigger().heartbeat().await.ok();
+                        raft_node.welcome(id).await;
                     }
                     return;
                 }

@@ -281,8 +281,7 @@ pub(super) async fn watch(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
 }
 
 /// Returns the error if Raft has failed, or none if it was shut down. A panic means that the state
-/// is inconsistent. Of a storage error only the text is left, which shows whether it is an I/O
-/// error. All others are damaged files or entries.
+/// is inconsistent.
 pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
     match fatal {
         Fatal::Stopped => None,
@@ -290,17 +289,15 @@ pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
             let what = "Raft found inconsistent data and stopped; see the log above";
             Some(ExitError::new(Exit::Damaged, what))
         }
-        Fatal::StorageError(error) => {
-            let what = format!("Raft stopped: {error}");
-            let is_io = ["os error", "IO error"]
-                .iter()
-                .any(|text| what.contains(text));
-            Some(ExitError::new(
-                if is_io { Exit::Io } else { Exit::Damaged },
-                what,
-            ))
-        }
+        Fatal::StorageError(error) => Some(storage_error(format!("Raft stopped: {error}"))),
     }
+}
+
+/// Returns the error for a store that has failed. Only its text is left, which shows whether it is an I/O
+/// error. All others are damaged files or entries.
+pub(super) fn storage_error(what: String) -> ExitError {
+    let is_io = what.contains("os error") || what.contains("IO error");
+    ExitError::new(if is_io { Exit::Io } else { Exit::Damaged }, what)
 }
 
 #[cfg(test)]

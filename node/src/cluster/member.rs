@@ -85,8 +85,14 @@ impl RaftNode {
             && !mutant::active(Mutant::RemovedNodeTrusted)
     }
 
+    /// Makes a leader send to a peer that is back, without waiting for a back-off or the next heartbeat.
+    pub(super) async fn welcome(&self, peer: u64) {
+        self.raft.trigger().reset_backoff([peer]).await.ok();
+        self.raft.trigger().heartbeat().await.ok();
+    }
+
     /// Returns the leadership of this node, if it leads.
-    fn leadership(&self) -> Option<Leadership> {
+    pub(super) fn leadership(&self) -> Option<Leadership> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         (metrics.state == ServerState::Leader).then_some(Leadership {
             vote: metrics.vote,

@@ -19,7 +19,7 @@ use super::join;
 use super::member::RaftNode;
 use super::requests::ForwardedRequest;
 use crate::peers::link::split_snapshot;
-use crate::peers::peer_table::NumberedHello;
+use crate::peers::peer_table::{Leadership, NumberedHello};
 use crate::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
 };
@@ -111,6 +111,11 @@ impl Inner {
             RequestKind::Hello => {
                 let received: NumberedHello = codec::decode(&body).map_err(not_handled)?;
                 let trust = self.receive_hello(raft_node, peer, &received);
+                // It rejects messages until it knows that it is trusted, so it may have missed the first one.
+                let is_news = |it: Leadership| received.hello.vote != Some(it.vote);
+                if trust == PeerTrust::Trusted && raft_node.leadership().is_some_and(is_news) {
+                    raft_node.welcome(peer.id).await;
+                }
                 let hello = self.next_hello(raft_node);
                 codec::encode(&HelloReply { trust, hello }).map_err(not_handled)
             }

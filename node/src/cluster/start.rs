@@ -157,7 +157,7 @@ impl Cluster {
         let (log, machine) = run_blocking(|| {
             let log = inner.data_dir.open_store(&auditor)?;
             let machine = StateMachine::open(log.clone())
-                .map_err(|error| ExitError::new(Exit::Damaged, error))?;
+                .map_err(|error| leadership::storage_error(error.to_string()))?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();

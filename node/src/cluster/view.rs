@@ -184,8 +184,12 @@ impl View {
         times: &Times,
         is_stopping: bool,
     ) -> BTreeMap<u64, Capabilities> {
-        let stays = |id: &&u64| !is_stopping || self.me != Some(**id);
+        let stays = |id: &&u64| match self.peers.get(id) {
+            Some(peer) => !peer.has_ended(),
+            None => !is_stopping,
+        };
         let staying = self.voters.iter().filter(stays).count();
+        // If no majority stays, waiting for one would only delay the stop.
         let needed = self.majority().unwrap_or_default().min(staying);
         let mut successors = self.alive(peer_timeout(times));
         successors.retain(|id, _| {

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::context::RequestContext;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, View};
 use crate::peers::FORWARDED_MAX;
 use crate::reply::{Failed, Reply};
 
@@ -57,8 +57,8 @@ impl Forwarder {
         leader.ok_or_else(|| self.no_leader(context))
     }
 
-    /// Waits for a moment, or until another node leads. Call it when `leader` did not reply, does
-    /// not lead, or cannot sign now.
+    /// Waits for a moment, until another node leads, or until the leader trusts this node after its start. Call
+    /// it when `leader` did not reply, does not lead, or cannot sign now.
     ///
     /// # Errors
     /// Returns an error if the request has waited long enough.
@@ -72,7 +72,13 @@ impl Forwarder {
             return Err(self.no_leader(context));
         }
         let retry = now.checked_add(RETRY_AFTER).unwrap_or(ends).min(ends);
-        timeout_at(retry, self.another_leader(leader)).await.ok();
+        let answered = |view: &View| view.peers.get(&leader).and_then(|peer| peer.answered);
+        let before = answered(&self.cluster.view().borrow());
+        let is_new =
+            |view: &View| view.leader.is_some_and(|now| now != leader) || answered(view) != before;
+        timeout_at(retry, leader_where(&self.cluster, is_new))
+            .await
+            .ok();
         Ok(())
     }
 
@@ -104,7 +110,7 @@ impl Forwarder {
     }
 
     async fn another_leader(&self, than: u64) -> Option<u64> {
-        let another = |leader: Option<u64>| leader.is_some_and(|leader| leader != than);
+        let another = |view: &View| view.leader.is_some_and(|leader| leader != than);
         leader_where(&self.cluster, another).await
     }
 
@@ -137,17 +143,17 @@ impl Forwarder {
 /// Lets requests wait again as soon as this node knows a leader, even if no request is waiting.
 async fn watch(cluster: Cluster, leaderless: Arc<AtomicBool>) {
     loop {
-        let leader = leader_where(&cluster, |leader| leader.is_some()).await;
+        let leader = leader_where(&cluster, |view| view.leader.is_some()).await;
         leaderless.store(false, Ordering::Relaxed);
-        leader_where(&cluster, |now| now != leader).await;
+        leader_where(&cluster, |view| view.leader != leader).await;
     }
 }
 
-/// Waits until `fits` returns true for the known leader, and returns that leader. Waits forever
+/// Waits until `fits` returns true, and returns the known leader. Waits forever
 /// once the cluster has ended.
-async fn leader_where(cluster: &Cluster, fits: impl Fn(Option<u64>) -> bool) -> Option<u64> {
+async fn leader_where(cluster: &Cluster, fits: impl Fn(&View) -> bool) -> Option<u64> {
     let mut view = cluster.view();
-    let fitting = view.wait_for(|view| fits(view.leader)).await;
+    let fitting = view.wait_for(fits).await;
     match fitting.map(|view| view.leader) {
         Ok(leader) => leader,
         Err(_ended) => std::future::pending().await,

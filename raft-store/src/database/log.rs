@@ -91,6 +91,7 @@ impl Log {
             committed, last, ..
         } = *self.database.progress().extent();
         let mut batch = Batch::default();
+        // This write overtakes the queue, so the entry must be on disk already.
         let stored = committed.filter(|_| committed <= last);
         self.bounds.lock().put_committed(&mut batch, stored)?;
         match batch.0.is_empty() {

@@ -17,9 +17,10 @@ use raft_store::state::State;
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Entry, LogId, Membership, SnapshotMeta};
 use serde_bytes::ByteBuf;
+use tezos::Kind;
 
 use crate::history::{self, Step};
-use crate::requests::{block, enrollment, hash, import, level_round, message, signature};
+use crate::requests::{CHAIN, block, enrollment, hash, import, level_round, message, signature};
 
 mod snapshots;
 mod stored_rows;
@@ -153,6 +154,8 @@ proptest! {
                     stored = disk.open_store().unwrap();
                     replica = StateMachine::open(stored.clone()).unwrap();
                     assert_eq!(replica.reader().state().applied(), committed);
+                    let levels = replica.reader().state().granted_levels(hash(), CHAIN, Kind::Block);
+                    assert_eq!(levels, [], "they would count as signed today");
                 }
                 Turn::Snapshot => {
                     let (meta, bytes) = snapshot(&mut replica);

@@ -89,11 +89,7 @@ fn a_snapshot_that_lowers_a_watermark_is_refused_r2() {
             .unwrap_err()
             .to_string();
         assert!(error.contains(text), "{name}: {error}");
-        for named in [
-            hash().to_string(),
-            crate::requests::CHAIN.to_string(),
-            "block".to_owned(),
-        ] {
+        for named in [hash().to_string(), CHAIN.to_string(), "block".to_owned()] {
             assert!(error.contains(&named), "{name}: {error}");
         }
         assert_eq!(*receiver.reader().state(), before, "{name}");

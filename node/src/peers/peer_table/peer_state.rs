@@ -67,7 +67,7 @@ impl PeerState {
         (self.trusted == Some(hello.boot)).then_some(hello)
     }
 
-    /// Returns whether the process of the trusted boot has certainly ended.
+    /// Returns whether the process of the trusted boot was seen to end.
     pub(crate) const fn has_ended(&self) -> bool {
         self.ended_at.is_some()
     }
@@ -95,7 +95,11 @@ impl PeerState {
     /// Returns why this boot may be a second process with a copy of the data directory. The first
     /// one stays trusted while it sends hellos, unless it is draining or its process has ended.
     pub(super) fn duplicate(&self, boot: Boot, timeout: Duration) -> Option<String> {
-        let earlier = self.running_boot().filter(|&earlier| earlier != boot)?;
+        let earlier = self.trusted.filter(|&earlier| earlier != boot)?;
+        // A boot that was refused before the end is no restart.
+        if self.has_ended() && self.untrusted != Some(boot) {
+            return None;
+        }
         let (hello, hello_at) = (self.hello.as_ref()?, self.hello_at?);
         let silent = hello_at.elapsed();
         if mutant::active(Mutant::CloneAccepted) || mutant::active(Mutant::EndAssumed) {
