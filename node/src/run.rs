@@ -106,7 +106,8 @@ fn start(file: &Path) -> Result<(), ExitError> {
         DataDir::open(&config.data_dir, guard)
     };
     let data_dir = retry(open, DataDirError::may_pass)?;
-    let keys = LateKeys::open(&config.keystores)?;
+    // Each takes about 20 ms, in which this node signs nothing.
+    let keys = data_dir.read_ahead(|| LateKeys::open(&config.keystores))?;
     let listeners = retry(
         || runtime.block_on(Listeners::bind(&config)),
         |error| error.exit == Exit::Io,

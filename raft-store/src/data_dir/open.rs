@@ -66,6 +66,7 @@ impl DataDir {
         let boot = count_boot(&*files, &guard, nonce)?;
         Ok(Self {
             periodic_writer: Mutex::new(None),
+            database: Mutex::new(None),
             identity: Mutex::new(Arc::new(identity)),
             boot,
             guard,
