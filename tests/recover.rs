@@ -67,14 +67,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     );
     world.kill(2);
 
-    // Versions up to 0.4.0 export this from the disk of a later one.
-    let whole = std::fs::read(&disk).unwrap();
-    let mut empty: WatermarkExport = serde_json::from_slice(&whole).unwrap();
-    empty.keys.clear();
-    std::fs::write(&disk, serde_json::to_vec(&empty).unwrap()).unwrap();
-    let refused = new.process.run(&recover).await.unwrap_err().to_string();
-    assert!(refused.contains("export its disk again"), "{refused}");
-    std::fs::write(&disk, whole).unwrap();
+    refuses_without_keys(&new, &recover, &disk).await;
 
     // A key that was enrolled too low must not sign again what the old cluster signed.
     let public = key.to_string();
@@ -130,4 +123,15 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
         refused.contains("2 of 3 old disks are available"),
         "{refused}"
     );
+}
+
+/// Versions up to 0.4.0 export no keys from the disk of a later one.
+async fn refuses_without_keys(new: &NewNode, recover: &[&str], disk: &str) {
+    let whole = std::fs::read(disk).unwrap();
+    let mut empty: WatermarkExport = serde_json::from_slice(&whole).unwrap();
+    empty.keys.clear();
+    std::fs::write(disk, serde_json::to_vec(&empty).unwrap()).unwrap();
+    let refused = new.process.run(recover).await.unwrap_err().to_string();
+    assert!(refused.contains("export its disk again"), "{refused}");
+    std::fs::write(disk, whole).unwrap();
 }

@@ -90,13 +90,8 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
 
     world.kill(3);
     world.start(3);
-    shows(
-        &world,
-        3,
-        "restarted",
-        "attestation level 1 round 0, time unknown",
-    )
-    .await;
+    let page = shows(&world, 3, "restarted", "attestation level 1 round 0, ").await;
+    assert!(!page.contains("time unknown"), "{page}");
 
     world.kill(3);
     let next = attestation(&key, world.next_level_round(), 1);

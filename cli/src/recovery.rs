@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use hex::FromHex as _;
 use node::admin::{ExportedKey, WatermarkExport};
 use node::exit::{Exit, ExitError};
-use openraft::storage::RaftLogReader as _;
 use raft_store::audit::Auditor;
 use raft_store::command::Enrollment;
 use raft_store::data_dir::DataDir;
@@ -17,10 +16,8 @@ use raft_store::identity::ClusterState;
 use raft_store::lost_cluster::{LostCluster, LostNode};
 use raft_store::member::Member;
 use raft_store::mutant::{self, Mutant};
-use raft_store::rules;
 use raft_store::state::{Chains, Policy};
 use raft_store::state_machine::StateMachine;
-use raft_store::types::EntryPayload;
 use tezos::{ChainId, Level, PublicKeyHash};
 
 /// What is known of the old cluster.
@@ -61,31 +58,16 @@ pub struct FirstLevels {
 ///
 /// # Errors
 /// Returns an error if the node was in no cluster, or the disk is damaged.
-pub async fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
+pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
     let damaged = |error: std::io::Error| ExitError::new(Exit::Damaged, error);
     let ClusterState::Bound(binding) = data_dir.cluster() else {
         let path = data_dir.path().display();
         let what = format!("{path}: this node was in no cluster");
         return Err(ExitError::failed(what));
     };
-    let mut log = data_dir.open_store(&Auditor::default())?;
-    let machine = StateMachine::open(log.clone()).map_err(damaged)?;
-    let (mut state, mut applied) = {
-        let reader = machine.reader();
-        let state = reader.state();
-        (state.clone(), state.applied().map_or(0, |id| id.index))
-    };
-    let next = applied.saturating_add(1);
-    for entry in log.try_get_log_entries(next..).await.map_err(damaged)? {
-        applied = entry.log_id.index;
-        match entry.payload {
-            EntryPayload::Blank => {}
-            EntryPayload::Normal(proposal) => drop(rules::apply(&mut state, &proposal)),
-            EntryPayload::Membership(membership) => {
-                rules::apply_membership(&mut state, &membership);
-            }
-        }
-    }
+    let log = data_dir.open_store(&Auditor::default())?;
+    let reader = StateMachine::open(log.clone()).map_err(damaged)?.reader();
+    let (state, applied) = reader.with_whole_log(&log).map_err(damaged)?;
     let (cluster, peers) = ((binding.cluster_id, binding.me), data_dir.peer_records());
     Ok(WatermarkExport {
         from_disk: true,

@@ -53,7 +53,8 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     let clusters = old
         .iter()
         .filter_map(|machine| world.host(*machine)?.running());
-    let backup = clusters.filter_map(|running| WatermarkExport::of_cluster(&running.cluster));
+    let backup =
+        clusters.filter_map(|running| WatermarkExport::of_cluster(&running.cluster, false));
     let backup = backup.max_by_key(|backup| backup.applied);
     let backup = backup.ok_or("no node runs")?;
     let key = world.plan.keys.first().ok_or("no key")?;
@@ -66,7 +67,7 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
     }
 
     let mut exports = vec![backup];
-    exports.extend(lose(world, dice, &old).await?);
+    exports.extend(lose(world, dice, &old)?);
     let head = Level::new(later.end.saturating_sub(1)).ok_or("no such level")?;
     let lost = OldCluster::new(exports)?;
     let enrollments = lost.enrollments(FirstLevels {
@@ -147,7 +148,7 @@ async fn create(world: &Arc<World>) -> Result<Vec<Machine>, Box<dyn Error + Send
 }
 
 /// Switches off all machines of the old cluster. Sometimes a disk survives, and is exported.
-async fn lose(
+fn lose(
     world: &Arc<World>,
     dice: &mut Dice,
     old: &[Machine],
@@ -163,7 +164,7 @@ async fn lose(
     };
     let data_dir = survivor.disk.open_node(dice.bytes())?;
     world.coverage.count("operator: disk survived");
-    Ok(Some(export_disk(&data_dir).await?))
+    Ok(Some(export_disk(&data_dir)?))
 }
 
 /// Gives the old machines their power back one after the other, up to `pause` milliseconds apart, and

@@ -17,7 +17,7 @@ use tezos::PublicKeyHash;
 
 use super::key::change::Raise;
 use super::key::signer_files::{SIGNER, SignerFile, exists, listed, now};
-use super::{output, runtime, user, with_node};
+use super::{output, user, with_node};
 use crate::migrate::octez;
 use crate::recovery;
 
@@ -90,7 +90,7 @@ fn export_disk(data_dir: &Path) -> Result<WatermarkExport, ExitError> {
     let export = || {
         user::become_owner_of(data_dir)?;
         let data_dir = DataDir::open(data_dir, None)?;
-        runtime()?.block_on(recovery::export_disk(&data_dir))
+        recovery::export_disk(&data_dir)
     };
     let exported = thread::scope(|scope| scope.spawn(export).join());
     exported.unwrap_or_else(|panic| resume_unwind(panic))

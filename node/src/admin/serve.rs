@@ -96,9 +96,8 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {
     // Without a majority, this node's watermarks still help a recovery.
     let confirmed = admin.is_up_to_date(admin.times.operator_deadline).await;
-    let export = WatermarkExport::of_cluster(&admin.cluster);
+    let export = WatermarkExport::of_cluster(&admin.cluster, confirmed);
     let mut export = export.ok_or_else(ApiError::no_cluster)?;
-    export.confirmed = confirmed;
     if let Some(own) = export.voters.get_mut(&export.node) {
         own.address.clone_from(&admin.address);
     }

@@ -56,18 +56,22 @@ pub struct ExportedKey {
 }
 
 impl WatermarkExport {
-    /// Exports the state of a node, if it is in a cluster.
-    pub fn of_cluster(node: &Cluster) -> Option<Self> {
+    /// Exports the state of a node, if it is in a cluster. Unless a majority has `confirmed` it, the state may
+    /// lack the last signatures, so the rest of the log counts too.
+    pub fn of_cluster(node: &Cluster, confirmed: bool) -> Option<Self> {
         let (replica, peers) = (node.replica()?, node.data_dir().peer_records());
-        let cluster = node.view().borrow().cluster?;
-        let state = replica.state();
-        let applied = state.applied().map_or(0, |id| id.index);
-        Some(Self::of(
-            &state,
-            applied,
-            (cluster, replica.node_id()),
-            peers,
-        ))
+        let cluster = (node.view().borrow().cluster?, replica.node_id());
+        let (state, applied) = match confirmed {
+            true => {
+                let state = replica.state();
+                (state.clone(), state.applied().map_or(0, |id| id.index))
+            }
+            false => node.state_with_whole_log()?,
+        };
+        Some(Self {
+            confirmed,
+            ..Self::of(&state, applied, cluster, peers)
+        })
     }
 
     /// Exports `state` after the entry at `applied`, as `node` of this cluster has it. `peers` has

@@ -10,6 +10,7 @@ use openraft::errors::Fatal;
 use raft_store::command::{FORMAT, OperatorCommand};
 use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::replica::Replica;
+use raft_store::state::State;
 use raft_store::types::Types;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
@@ -35,6 +36,19 @@ pub enum TransferError {
 
 /// How long a node waits for an order to stop before it may become a candidate. It votes meanwhile.
 const ORDER_TIME: Duration = Duration::from_secs(2);
+
+/// Returns how long a node that starts with this state waits for an order to stop.
+pub(super) fn order_time(state: &State) -> Duration {
+    let mut lost = state.lost_clusters.values();
+    if state.keys.values().all(|key| key.watermarks.is_empty()) {
+        Duration::ZERO // no cluster has recovered the keys of one that never signed
+    } else if lost.any(|lost| lost.missing().next().is_some()) {
+        // After a power cut of both clusters, the old one is stopped before the new one signs.
+        ORDER_TIME.saturating_mul(3)
+    } else {
+        ORDER_TIME
+    }
+}
 
 /// The last transfer of leadership that this node started.
 ///
@@ -130,14 +144,7 @@ impl Inner {
             raft_node.reached_majority_at.set(Instant::now()).ok();
         }
         let since = raft_node.reached_majority_at.get();
-        // After a power cut of both clusters, the old one is stopped before the new one signs.
-        let state = raft_node.replica.state();
-        let mut lost = state.lost_clusters.values();
-        let time = match lost.any(|lost| lost.missing().next().is_some()) {
-            true => ORDER_TIME.saturating_mul(3),
-            false => ORDER_TIME,
-        };
-        let has_waited = since.is_some_and(|since| since.elapsed() >= time);
+        let has_waited = since.is_some_and(|since| since.elapsed() >= raft_node.order_time);
         raft_node.may_lead.fetch_or(has_waited, Ordering::Relaxed);
         has_waited
     }

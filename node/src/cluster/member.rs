@@ -17,7 +17,7 @@ use raft_store::member::Member;
 use raft_store::mutant::{self, Mutant};
 use raft_store::replica::Replica;
 use raft_store::state::NodeStatus;
-use raft_store::state_machine::Raft;
+use raft_store::state_machine::{Raft, StateReader};
 use tokio::time::Instant;
 
 use super::view::View;
@@ -34,6 +34,9 @@ pub(super) struct RaftNode {
     pub(super) raft: Raft,
     pub(super) replica: Replica,
     pub(super) log: Log,
+    pub(super) reader: StateReader,
+    /// How long this node waits for an order to stop.
+    pub(super) order_time: Duration,
     /// Whether this node need not wait for an order to stop before it may lead.
     pub(super) may_lead: AtomicBool,
     /// The time at which this node first reached a majority.

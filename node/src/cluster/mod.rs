@@ -36,6 +36,7 @@ use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::member::Fingerprint;
 use raft_store::replica::{Clock, Replica};
+use raft_store::state::State;
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -129,6 +130,12 @@ impl Cluster {
     /// Returns the replicated state, once this node is in a cluster.
     pub fn replica(&self) -> Option<&Replica> {
         self.0.raft_node.get().map(|raft_node| &raft_node.replica)
+    }
+
+    /// Returns the state after all entries of the log, and the index of the last one.
+    pub(crate) fn state_with_whole_log(&self) -> Option<(State, u64)> {
+        let raft_node = self.0.raft_node.get()?;
+        raft_node.reader.with_whole_log(&raft_node.log).ok()
     }
 
     /// Returns the clock of this node, as the time since 1970.

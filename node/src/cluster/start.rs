@@ -161,6 +161,8 @@ impl Cluster {
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();
+        let whole = reader.with_whole_log(&log);
+        let (whole, _) = whole.map_err(|error| leadership::storage_error(error.to_string()))?;
         let network = inner.clients.clone();
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
@@ -169,19 +171,16 @@ impl Cluster {
                 leadership::exit_error(&fatal).unwrap_or_else(stopped)
             })?;
         let clock = Clock::clone(&inner.clock);
-        let replica = Replica::new(raft.clone(), reader, auditor, clock);
-        let has_signed = {
-            let state = replica.state();
-            let mut keys = state.keys.values();
-            keys.any(|key| !key.watermarks.is_empty())
-        };
+        let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
+        let order_time = leadership::order_time(&whole);
         let raft_node = Arc::new(RaftNode {
             binding,
             raft,
             replica,
             log,
-            // No cluster has recovered the keys of one that never signed.
-            may_lead: AtomicBool::new(!has_signed),
+            reader,
+            order_time,
+            may_lead: AtomicBool::new(order_time.is_zero()),
             reached_majority_at: OnceLock::new(),
         });
         self.check_own_key(&raft_node)?;

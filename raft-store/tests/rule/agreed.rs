@@ -154,6 +154,7 @@ proptest! {
                     stored = disk.open_store().unwrap();
                     replica = StateMachine::open(stored.clone()).unwrap();
                     assert_eq!(replica.reader().state().applied(), committed);
+                    assert_eq!(replica.reader().with_whole_log(&stored).unwrap().0, shadow);
                     let levels = replica.reader().state().granted_levels(hash(), CHAIN, Kind::Block);
                     assert_eq!(levels, [], "they would count as signed today");
                 }

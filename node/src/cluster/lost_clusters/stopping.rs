@@ -31,6 +31,16 @@ pub(super) struct Message {
 /// The highest level that each key has signed on each chain.
 pub(super) type Signed = Vec<(PublicKeyHash, ChainId, Level)>;
 
+impl RaftNode {
+    /// Returns whether a key of this cluster has signed an order to stop it.
+    fn must_stop(&self, orders: &Orders) -> bool {
+        let order = StopOrder::new(self.binding.cluster_id);
+        let whole = self.reader.with_whole_log(&self.log);
+        order.is_signed(&self.replica.state(), orders)
+            || whole.is_ok_and(|(state, _)| order.is_signed(&state, orders))
+    }
+}
+
 impl Inner {
     /// Asks the node at the address of a silent peer whether this node's cluster was replaced, if it
     /// is another node.
@@ -53,9 +63,8 @@ impl Inner {
         let reply = self
             .send_message(own, id, &member, Orders::new(), None)
             .await;
-        let order = StopOrder::new(own);
         if let Ok(Message { orders, .. }) = reply
-            && order.is_signed(&raft_node.replica.state(), &orders)
+            && raft_node.must_stop(&orders)
         {
             if let Some(signed) = self.retire_as_old(raft_node) {
                 let told = self.send_message(own, id, &member, Orders::new(), Some(signed));
@@ -106,8 +115,7 @@ impl Inner {
             stopped: None,
         };
         if cluster == raft_node.binding.cluster_id {
-            let order = StopOrder::new(cluster);
-            if order.is_signed(&raft_node.replica.state(), &orders) {
+            if raft_node.must_stop(&orders) {
                 answer.stopped = self.retire_as_old(raft_node);
                 // After the answer, so that the other node knows it.
                 let inner = Arc::clone(self);
@@ -137,7 +145,7 @@ impl Inner {
         if self.data_dir.cluster() != ClusterState::Removed {
             self.retire(ClusterState::Removed);
         }
-        let state = raft_node.replica.state();
+        let (state, _) = raft_node.reader.with_whole_log(&raft_node.log).ok()?;
         let signed = state.keys.iter().flat_map(|(hash, key)| {
             let chains: BTreeSet<_> = key.watermarks.keys().map(|(chain, _)| *chain).collect();
             let levels = chains.into_iter();
