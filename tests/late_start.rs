@@ -1,5 +1,7 @@
 //! Nodes that start before everything that they need is there, on a machine with systemd.
 
+use std::time::Instant;
+
 use cli::dev::deadline::wait_for;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
@@ -166,4 +168,27 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     drop(data_dir);
     machine.run("chown -R quorate /volumes/node; systemctl start quorate || true");
     machine.stays_off(66).await;
+}
+
+#[tokio::test]
+async fn systemd_waits_after_an_error_but_not_after_a_kill() {
+    let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n";
+    let Some(mut machine) = Machine::new(node) else {
+        return;
+    };
+    machine.boot("basic.target").await;
+    machine.run(&format!("{MOUNT}mount node /var/lib/quorate"));
+    machine.quorate("init").await;
+    machine.run("systemctl start quorate");
+    let pid = || machine.run("systemctl show --property=MainPID --value quorate");
+    for (signal, waits) in [("KILL", false), ("ABRT", true)] {
+        let (before, ended) = (pid(), Instant::now());
+        machine.run(&format!("kill -{signal} {before}"));
+        let restarted = async || {
+            let is_new = ![before.as_str(), "0"].contains(&pid().as_str());
+            is_new.then_some(()).ok_or_else(String::new)
+        };
+        wait_for("a restart", PATIENCE, restarted).await.unwrap();
+        assert_eq!(ended.elapsed().as_secs() >= 5, waits, "{signal}");
+    }
 }

@@ -32,7 +32,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE")]
     pub compare: Vec<PathBuf>,
     /// Another signer and a test key in it, as for octez: `http://HOST:PORT/tz1...`. It is measured in turns
-    /// with the same client, and must sign attestations for any chain
+    /// with the same client, and must sign attestations for any chain. It keeps 64 watermarks of each run
     #[arg(long, value_name = "URL")]
     pub against: Option<Signer>,
     /// Measure only tz1 keys in files, and no failover
@@ -61,6 +61,9 @@ const CLUSTERS: [(&str, &str); 3] = [
     ("file", "recorded"),
     ("SoftHSM", "recorded"),
 ];
+
+/// The keystore in the row of another signer.
+const OTHER: &str = "other";
 
 /// The figures of one key in one signer.
 struct Row {
@@ -103,6 +106,12 @@ pub fn run(args: &Args) -> ExitCode {
 }
 
 async fn measure(args: &Args) -> Result<(), Error> {
+    if let Some(missing) = args.compare.iter().find(|path| !path.is_file()) {
+        return Err(format!("{} is no program", missing.display()).into());
+    }
+    if let Some(signer) = &args.against {
+        signer.check().await?;
+    }
     let mut rows = Vec::new();
     for (keystore, signatures) in CLUSTERS {
         let is_hsm = keystore == "SoftHSM";
@@ -229,7 +238,7 @@ async fn measure_keys(
         }
     }
     if let Some(signer) = against {
-        let row = row(Some(signer.to_string()), ("", ""), signer.key.curve())?;
+        let row = row(Some(signer.to_string()), (OTHER, ""), signer.key.curve())?;
         rows.push((row, signer.key, None));
     }
     for _ in 0..args.rounds {

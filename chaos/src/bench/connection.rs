@@ -10,7 +10,7 @@ use std::time::Duration;
 use cli::dev::cluster::Cluster;
 use cli::dev::message::consensus;
 use raft_store::replica::system_clock;
-use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
+use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -56,6 +56,25 @@ impl Signer {
         Ok(format!("{url}/{key}").parse()?)
     }
 
+    /// Checks that the signer makes valid signatures. The measurements have no time for that.
+    pub(super) async fn check(&self) -> Result<(), Error> {
+        let Self {
+            address,
+            prefix,
+            key,
+        } = self;
+        let mut connection = self.connection(0);
+        let request = format!("GET {prefix}/keys/{key} HTTP/1.1\r\nhost: {address}\r\n\r\n");
+        let public_key: PublicKey = connection.ask(&request, "public_key").await?.parse()?;
+        let request = connection.request()?;
+        let signature: Signature = connection.ask(&request, "signature").await?.parse()?;
+        let message = hex::decode(request.rsplit('"').nth(1).unwrap_or_default())?;
+        match public_key.hash() == *key && public_key.verify(&message, &signature).is_ok() {
+            true => Ok(()),
+            false => Err(format!("{self} returned a signature that is not valid for {key}").into()),
+        }
+    }
+
     /// Returns the connection with this number. It is opened for its first request.
     pub(super) fn connection(&self, number: u8) -> Connection<'_> {
         let [high, low] = *RUN;
@@ -71,7 +90,7 @@ impl FromStr for Signer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = "write http://HOST:PORT/ and the hash of a test key, such as tz1...";
+        let expected = "write http://HOST:PORT/ and the hash of a test key, such as tz1...; HTTPS is not supported";
         let url = reqwest::Url::parse(text)
             .ok()
             .filter(|url| url.scheme() == "http");
@@ -127,15 +146,25 @@ impl Connection<'_> {
 
     /// Sends a request, and waits for its signature.
     pub(super) async fn sign(&mut self, request: &str) -> Result<(), Error> {
+        self.ask(request, "signature").await.map(drop)
+    }
+
+    /// Sends a request, and returns a text in the JSON of its response.
+    async fn ask(&mut self, request: &str, field: &str) -> Result<String, Error> {
         let signer = self.signer;
         let response = timeout(TIMEOUT, self.exchange(request)).await;
         let response = response.unwrap_or_else(|_elapsed| Err("no response".into()));
         let response = response.map_err(|error| format!("{signer}: {error}"))?;
         let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         let status = head.split(' ').nth(1).unwrap_or("without a status");
-        match status == "200" && body.contains("\"signature\"") {
-            true => Ok(()),
-            false => Err(format!("{signer} did not sign: HTTP {status} {}", body.trim()).into()),
+        let mut texts = body.split('"').skip_while(|text| *text != field);
+        match texts.nth(2).filter(|_| status == "200") {
+            Some(value) => Ok(value.to_owned()),
+            None => Err(format!(
+                "{signer} returned no {field}: HTTP {status} {}",
+                body.trim()
+            )
+            .into()),
         }
     }
 

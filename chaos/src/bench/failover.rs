@@ -51,7 +51,7 @@ impl Failover {
     }
 
     /// Returns the time that a failover takes at least: the next leader stores its vote and its first
-    /// entry, then it signs. A node that restarts first counts its start.
+    /// entry, then it signs. For a restart, the time until the node starts is added.
     pub(super) fn limit(&self) -> f64 {
         let downtime = match self.way {
             Way::Signal(_) => 0.0,

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::Row;
 use super::failover::Failover;
+use super::{OTHER, Row};
 use crate::screen;
 
 const HEAD: &str = "\
@@ -34,7 +34,7 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover]) {
             sequential.join(" | "),
             parallel.join(" "),
             row.other.as_deref().unwrap_or_default(),
-        ).replace("NaN", "  -"));
+        ).replace("NaN x", "     ").replace("NaN", "   "));
     }
     rows.iter()
         .flat_map(|row| ratios(row, rows))
@@ -72,7 +72,7 @@ fn ratios<'a>(own: &'a Row, rows: &'a [Row]) -> impl Iterator<Item = String> + '
             per_second / its_per_second,
             processor / its_processor
         );
-        (is_alike || row.keystore.is_empty()).then(|| line.replace("NaN", "-"))
+        (is_alike || row.keystore == OTHER).then(|| line.replace("NaN", "-"))
     })
 }
 

@@ -226,6 +226,8 @@ fn is_connecting(admin: &Admin, view: &View) -> bool {
     let knows_all = view.leader.is_some() && responding == view.voters.len();
     let mut peers = view.peers.iter().filter(|(id, _)| view.voters.contains(id));
     let is_trusted = peers.all(|(id, _)| view.trusted_by(*id).len() == view.voters.len());
+    // Waiting does not bring back a process that has ended.
+    let is_new = is_new && !view.peers.values().any(|peer| peer.has_ended());
     view.cluster.is_some() && is_new && !(knows_all && is_trusted)
 }
 

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     codec::{self, SerdeForm},
     mutant::{self, Mutant},
-    types::{LogId, Vote},
+    types::{LogId, Vote, or_none},
 };
 
 /// What a database contains.
@@ -135,8 +135,10 @@ impl Found {
             )));
         }
         if *purged > (*applied).max(snapshot) {
+            let state = snapshot.map_or("is missing", |_| "is older");
             return Err(damaged(format!(
-                "the log is purged up to {purged:?}, but the snapshot ends at {snapshot:?}"
+                "the log is purged up to entry {}, and the file `snapshot` beside it {state}",
+                or_none(*purged)
             )));
         }
         if committed > last.max(applied) {

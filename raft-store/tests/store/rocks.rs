@@ -143,7 +143,12 @@ async fn a_purged_log_without_its_snapshot_is_refused_r8() {
     std::fs::remove_file(test_dir.snapshot()).unwrap();
     let error = test_dir.open().unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error:?}");
-    assert!(error.to_string().contains("snapshot"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("`snapshot` beside it is missing"),
+        "{error}"
+    );
 }
 
 /// More than the log keeps in memory, so each read has to join two parts.
