@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::capabilities::rank;
 use super::member::RaftNode;
@@ -32,21 +32,16 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
         let Ok((Some(leader), term)) = ended.map(|view| (view.leader, view.term)) else {
             return;
         };
-        let is_over = |view: &View| view.leader != Some(leader) || view.term != term;
-        inner.elect_next(&raft_node, leader, is_over).await;
+        inner.elect_next(&raft_node, leader, term).await;
         // If that failed, Raft's timeouts decide.
+        let is_over = |view: &View| view.leader != Some(leader) || view.term != term;
         drop(view.wait_for(is_over).await);
     }
 }
 
 impl Inner {
-    /// Gives up the lease of a leader that has ended, and tries to replace it until the election is over.
-    async fn elect_next(
-        &self,
-        raft_node: &RaftNode,
-        leader: u64,
-        is_over: impl Fn(&View) -> bool + Copy,
-    ) {
+    /// Gives up the lease of a leader that has ended in this term, and tries to replace it.
+    async fn elect_next(&self, raft_node: &RaftNode, leader: u64, term: u64) {
         let raft = &raft_node.raft;
         let metrics = raft.metrics().borrow_watched().clone();
         if metrics.current_leader != Some(leader) {
@@ -64,18 +59,26 @@ impl Inner {
         let own = rank(raft_node.binding.me, &capabilities.criteria());
         let others = others.iter();
         let earlier = others.filter(|(id, other)| rank(**id, &other.criteria()) < own);
-        // One after the other, so that the votes are not split.
-        let turn = self.turn();
-        sleep(FIRST_WAIT).await;
-        for _ in earlier {
-            sleep(turn).await;
-        }
-        let started = Instant::now();
+        let earlier = u32::try_from(earlier.count()).unwrap_or_default();
+        let (mut turn, mut term) = (self.turn(), term);
         let mut view = self.view.subscribe();
-        while started.elapsed() < self.times.election_max && !is_over(&view.borrow()) {
-            raft.trigger().elect(true).await.ok();
-            // Not at the end of a turn, when the next candidate starts.
-            drop(timeout(turn.mul_f32(0.7), view.wait_for(is_over)).await);
+        let has_leader = |view: &View| view.leader.is_some_and(|now| now != leader);
+        // One after the other, so that the votes are not split.
+        let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(earlier));
+        let started = Instant::now();
+        while started.elapsed() < self.times.election_max
+            && timeout(wait, view.wait_for(has_leader)).await.is_err()
+        {
+            let now = view.borrow().term;
+            if std::mem::replace(&mut term, now) == now {
+                raft.trigger().elect(true).await.ok();
+                // Not at the end of a turn, when the next candidate starts.
+                wait = turn.mul_f32(0.7);
+            } else {
+                // An election has begun. It may only be slow, or the votes were split all the same.
+                turn = turn.saturating_mul(2);
+                wait = turn.saturating_mul(earlier.saturating_add(1));
+            }
         }
     }
 

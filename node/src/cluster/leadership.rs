@@ -12,7 +12,7 @@ use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::replica::Replica;
 use raft_store::state::State;
 use raft_store::types::Types;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 
 use super::capabilities::{better_leader, transfer_target};
 use super::member::RaftNode;
@@ -268,6 +268,8 @@ pub(super) async fn watch(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
             );
             inner.stop(ExitError::new(Exit::Damaged, what));
         }
+        // Openraft reports a new leader a moment before it updates the metrics that the view has.
+        let is_behind = view.leader != server.borrow_watched().current_leader;
         inner.view.send_replace(view);
         let metrics = raft_node.raft.metrics().borrow_watched().clone();
         // After a panic, Raft's metrics never change again, so the node would look healthy. After
@@ -282,6 +284,7 @@ pub(super) async fn watch(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
         tokio::select! {
             changed = server.changed() => is_closed = changed.is_err(),
             _ = peers.changed() => {}
+            () = sleep(Duration::from_millis(1)), if is_behind => {}
             _ = tick.tick() => {}
         }
     }

@@ -85,3 +85,25 @@ async fn a_leader_that_stops_waits_until_the_others_trust_each_other_r33() {
     stopping.transfer(Instant::now() + PATIENCE).await.ok();
     assert!(!stopping.view().borrow().is_leader && trusts());
 }
+
+#[tokio::test(start_paused = true)]
+async fn split_votes_are_followed_by_another_election() {
+    let world = Arc::new(World::default());
+    let (nodes, [leader, others @ ..]) = running(&world).await;
+    nodes[&leader].process.end();
+    lock(&world.ports).remove(&address(leader));
+    let killed = Instant::now();
+    for id in others {
+        nodes[&id]
+            .sees(|view| view.peers[&leader].has_ended())
+            .await;
+    }
+    let term = nodes[&others[0]].cluster.view().borrow().term;
+    for id in others {
+        let raft = &nodes[&id].cluster.0.raft_node.get().unwrap().raft;
+        raft.trigger().elect(false).await.unwrap();
+    }
+    let has_leader = |view: &View| view.leader.is_some_and(|now| now != leader);
+    assert_eq!(nodes[&others[0]].sees(has_leader).await.term, term + 2);
+    assert!(killed.elapsed() < Times::default().heartbeat);
+}
