@@ -6,7 +6,7 @@
 //!   sender ── the secret key, encrypted for that ──► receiver
 //! ```
 //!
-//! **Invariant:** the sender begins. No message asks for a key, and no [`Receipt`] has one.
+//! **Invariant:** the sender begins. No message asks for a key, and no `Receipt` has one.
 
 use std::collections::BTreeMap;
 use std::error::Error;
