@@ -140,7 +140,7 @@ fn node(admin: &Admin, view: &View, id: u64, member: &Member) -> NodeReport {
     let own = view.me == Some(id);
     let peer = view.peers.get(&id);
     let hello = peer.and_then(|peer| peer.hello.as_ref());
-    let heard = own || peer.is_some_and(|peer| responds(peer, &admin.times));
+    let heard = own || peer.is_some_and(|peer| responds(peer, &admin.times) && !peer.has_ended());
     let role = match (view.leader == Some(id), heard) {
         (true, true) => "leader",
         (false, true) => "follower",
@@ -296,8 +296,14 @@ fn warnings(admin: &Admin, view: &View) -> Vec<String> {
         if let Some(refusal) = peer.distrusts_us_because() {
             warnings.push(format!("node {id} does not trust this node: {refusal}"));
         }
-        if !responds(peer, &admin.times) && !is_incomplete {
-            let why = peer.call_error.as_deref().unwrap_or("no connection yet");
+        if (peer.has_ended() || !responds(peer, &admin.times)) && !is_incomplete {
+            let why = peer
+                .call_error
+                .as_deref()
+                .unwrap_or_else(|| match peer.has_ended() {
+                    true => "its process has ended",
+                    false => "no connection yet",
+                });
             warnings.push(format!("no recent hello from node {id}: {why}"));
         }
     }
