@@ -106,6 +106,10 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
             .await?;
     }
     operator.enroll_all(enrollments).await?;
+    for level in later {
+        request(world, key, &new, level, 2).await;
+    }
+    // Not earlier: the old nodes are asked for the first level, which must be new when the cluster is healed.
     let returning = tokio::spawn(return_power(
         Arc::clone(world),
         old,
@@ -113,9 +117,6 @@ async fn recover(world: &Arc<World>, dice: &mut Dice) -> Result<(), Box<dyn Erro
         first_level,
         dice.between(0, 5_000),
     ));
-    for level in later {
-        request(world, key, &new, level, 2).await;
-    }
     must_sign(world, new, first_level.get()).await;
     returning.await?;
     world.coverage.count("operator: keys recovered");

@@ -16,8 +16,8 @@ use node::audit::monotonic_us;
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "data directories swapped while stopped",
-        text: "Two nodes start on each other's data directory, so each has the wrong address. The third node rejects \
-                them. After the directories are swapped back, all nodes work.",
+        text: "Two nodes start on each other's data directory, so each has the other's address. The third node finds \
+                them there. After the directories are swapped back, all nodes work.",
         needs: &[],
         must_fail: false,
         limit: LIMIT,
@@ -55,20 +55,30 @@ fn swap(context: &ScenarioContext, [one, other]: [u64; 2]) -> Result<(), Scenari
 async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
     let (third, pair) = choose_pair(context)?;
+    let before = addresses(context, third, pair).await;
+    let before = before.map_err(ScenarioError::step)?;
     let began_us = monotonic_us();
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
     context.world_mut()?.start(&pair)?;
-    let refused = refused_at_their_addresses(context, third, pair).await?;
+    let name = "data directories swapped while stopped";
+    let look = || async {
+        let now = addresses(context, third, pair).await?;
+        match now.iter().eq(before.iter().rev()) {
+            true => Ok(now),
+            false => Err(format!("it reports {now:?}")),
+        }
+    };
+    let moved = wait_for("two nodes to swap their addresses", PATIENCE, look).await;
+    let moved = moved.map_err(|error| ScenarioError::no_effect(name, error))?;
     tokio::time::sleep(SWAPPED).await;
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
-    let name = "data directories swapped while stopped";
     let fault = context.fault(
         began_us,
         name,
         &pair,
-        &format!("node {third} reports: {refused}"),
+        &format!("node {third} finds them at {moved:?}"),
     );
     context.world_mut()?.start(&pair)?;
     context.world_mut()?.ready(&NODES).await?;
@@ -76,33 +86,17 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.wait_for_signatures(3).await
 }
 
-/// Waits until the third node rejects the two others, and returns its errors.
-async fn refused_at_their_addresses(
+/// Returns where the third node finds the two others.
+async fn addresses(
     context: &ScenarioContext,
     third: u64,
     pair: [u64; 2],
-) -> Result<String, ScenarioError> {
-    let world = context.world()?;
-    let look = || async {
-        let status = world
-            .status(third)
-            .await
-            .map_err(|error| error.to_string())?;
-        let of_pair = status.nodes.iter().filter(|node| pair.contains(&node.id));
-        let errors: Vec<String> = of_pair
-            .filter_map(|node| Some(format!("node {}: {}", node.id, node.error.as_ref()?)))
-            .collect();
-        // Before they are started, their ports refuse connections. That does not count.
-        let answered = errors
-            .iter()
-            .filter(|text| !text.contains("onnection refused"));
-        match answered.count() {
-            2 => Ok(errors.join("; ")),
-            _ => Err(format!("it reports {errors:?}")),
-        }
-    };
-    let seen = wait_for("two nodes to be refused at their addresses", PATIENCE, look).await;
-    seen.map_err(|error| ScenarioError::no_effect("data directories swapped while stopped", error))
+) -> Result<Vec<String>, String> {
+    let world = context.world().map_err(|error| error.to_string())?;
+    let status = world.status(third).await;
+    let nodes = status.map_err(|error| error.to_string())?.nodes.into_iter();
+    let of_pair = nodes.filter(|node| pair.contains(&node.id));
+    Ok(of_pair.map(|node| node.address).collect())
 }
 
 async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioError> {

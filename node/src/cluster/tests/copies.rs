@@ -84,8 +84,10 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
     let clone = world.start_folder(&copy, ANY.parse().unwrap()).await;
     let stop = stopped(&clone).await;
     assert_eq!(stop.exit, Exit::Damaged);
+    // The leader may answer first, and notice that it lacks an entry which the original has received since.
+    let reasons = ["two processes have boot counter", "it had acknowledged"];
     assert!(
-        stop.what.contains("two processes have boot counter"),
+        reasons.iter().any(|text| stop.what.contains(text)),
         "{stop}"
     );
     drop(clone);
