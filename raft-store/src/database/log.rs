@@ -251,7 +251,7 @@ impl RaftLogStorage<Types> for Log {
         self.write(batch, Effect::Vote(*vote)).await
     }
 
-    /// Stores the id in memory. The next append writes it, or [`Log::write_committed`]. If it is lost, a
+    /// Stores the id in memory. The next append writes it, or `write_committed`. If it is lost, a
     /// restarted node applies the last entries only when a leader has told it again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.database.progress().extent().committed = committed;
