@@ -230,6 +230,10 @@ fn every_argument_is_read_as_it_was_pasted() {
 
 #[test]
 fn every_path_finds_the_home_directory_and_refuses_variables() {
+    let shell = std::process::Command::new("sh")
+        .args(["-c", "echo ~root"])
+        .output();
+    let home = String::from_utf8(shell.unwrap().stdout).unwrap();
     let key = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
     for line in [
         "status --config=",
@@ -252,7 +256,7 @@ fn every_path_finds_the_home_directory_and_refuses_variables() {
             read("~/a"),
             read(&format!("{}/a", env::var("HOME").unwrap()))
         );
-        assert_eq!(read("~root/a"), read("/root/a"));
+        assert_eq!(read("~root/a"), read(&format!("{}/a", home.trim())));
         assert!(read("$HOME/a").contains("only in a shell"), "{line}");
     }
 }

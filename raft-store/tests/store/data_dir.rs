@@ -1,6 +1,8 @@
 //! Tests how a data directory is created and opened (R9, R10, R40). Each one that must not be
 //! opened is refused with its exit code and the next command, and opening never creates anything.
 
+mod guard;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -295,135 +297,6 @@ fn a_damaged_file_is_refused_by_name_r8() {
         fs::write(&path, &whole).unwrap();
     }
     test_dir.open().unwrap();
-}
-
-#[tokio::test]
-async fn a_database_older_than_its_guard_is_refused_r11() {
-    let test_dir = TestDir::made();
-    worked(&test_dir, None, 1, 0, 10).await;
-    copy(&test_dir.file("db"), &test_dir.beside("old"));
-    worked(&test_dir, None, 1, 10, 20).await;
-    fs::remove_dir_all(test_dir.file("db")).unwrap();
-    copy(&test_dir.beside("old"), &test_dir.file("db"));
-    for _attempt in 0..2 {
-        let error = test_dir
-            .open()
-            .unwrap()
-            .open_store(&Auditor::default())
-            .unwrap_err();
-        let DataDirError::RolledBack {
-            error: RollbackError::Log { .. },
-            ..
-        } = &error
-        else {
-            panic!("{error}")
-        };
-        assert_eq!(error.exit_code(), 65);
-        assert!(
-            error.to_string().contains("leave this node stopped"),
-            "{error}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn a_database_that_lost_its_vote_is_refused_r11() {
-    let test_dir = TestDir::made();
-    worked(&test_dir, None, 1, 0, 10).await;
-    copy(&test_dir.file("db"), &test_dir.beside("old"));
-    let dir = test_dir.open().unwrap();
-    let mut log = dir.open_store(&Auditor::default()).unwrap();
-    log.save_vote(&vote(4, 2)).await.unwrap();
-    drop((log, dir));
-    fs::remove_dir_all(test_dir.file("db")).unwrap();
-    copy(&test_dir.beside("old"), &test_dir.file("db"));
-    let error = test_dir.rollback();
-    assert!(matches!(error, RollbackError::Vote { .. }), "{error}");
-}
-
-#[tokio::test]
-async fn a_database_with_another_committed_entry_is_refused() {
-    let test_dir = TestDir::made();
-    worked(&test_dir, None, 1, 0, 10).await;
-    let fingerprint = test_dir.open().unwrap().identity().fingerprint();
-    let guard = RollbackGuard {
-        fingerprint,
-        boot: 1,
-        vote: None,
-        committed: Some(id(0, 5)),
-        mirrored: false,
-        synced: None,
-    };
-    guard.write(&test_dir.file("rollback-guard")).unwrap();
-    let error = test_dir.rollback();
-    assert!(matches!(error, RollbackError::Other { .. }), "{error}");
-}
-
-#[tokio::test]
-async fn a_guard_on_a_second_volume_notices_a_restored_directory() {
-    let test_dir = TestDir::made();
-    let mirror = test_dir.beside("mirror");
-    worked(&test_dir, Some(&mirror), 1, 0, 10).await;
-    copy(&test_dir.path, &test_dir.beside("old"));
-    worked(&test_dir, Some(&mirror), 1, 10, 20).await;
-    fs::remove_dir_all(&test_dir.path).unwrap();
-    copy(&test_dir.beside("old"), &test_dir.path);
-    refused(
-        DataDir::open(&test_dir.path, Some(&mirror)),
-        65,
-        &["boot counter is 1, but the rollback guard has 2"],
-    );
-}
-
-#[tokio::test]
-async fn a_missing_or_foreign_copy_of_the_guard_is_refused() {
-    let test_dir = TestDir::made();
-    let mirror = test_dir.beside("mirror");
-    worked(&test_dir, Some(&mirror), 1, 0, 10).await;
-    let whole = fs::read(&mirror).unwrap();
-    fs::remove_file(&mirror).unwrap();
-    refused(
-        DataDir::open(&test_dir.path, Some(&mirror)),
-        65,
-        &[mirror.to_str().unwrap(), "missing"],
-    );
-    let other = TestDir::made();
-    fs::copy(other.file("rollback-guard"), &mirror).unwrap();
-    refused(
-        DataDir::open(&test_dir.path, Some(&mirror)),
-        65,
-        &["guard of another node"],
-    );
-    fs::write(&mirror, whole).unwrap();
-    DataDir::open(&test_dir.path, Some(&mirror))
-        .unwrap()
-        .open_store(&Auditor::default())
-        .unwrap();
-}
-
-/// No later append has written it.
-#[tokio::test]
-async fn the_last_committed_entry_is_known_after_a_restart() {
-    let test_dir = TestDir::made();
-    worked(&test_dir, None, 1, 0, 10).await;
-    let log = test_dir.open().unwrap().open_store(&Auditor::default());
-    assert_eq!(log.unwrap().durable().committed, Some(id(1, 9)));
-}
-
-#[tokio::test]
-async fn the_guard_allows_truncating_uncommitted_entries() {
-    let test_dir = TestDir::made();
-    worked(&test_dir, None, 1, 0, 10).await;
-    let dir = test_dir.open().unwrap();
-    let mut log = dir.open_store(&Auditor::default()).unwrap();
-    append(&mut log, 1, 10, 15).await;
-    log.truncate_after(Some(id(1, 9))).await.unwrap();
-    drop((log, dir));
-    test_dir
-        .open()
-        .unwrap()
-        .open_store(&Auditor::default())
-        .unwrap();
 }
 
 #[tokio::test]

@@ -2,6 +2,8 @@
 //! the rollback guard, the node starts with everything that the guard covers. If it is older, the
 //! node always refuses to start.
 
+mod two_logs;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -242,8 +244,8 @@ async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
     }
 }
 
-/// A write must not disappear between others. RocksDB by itself
-/// takes an empty header for the end of a block, and continues in the next one.
+/// RocksDB takes an empty header for the end of a block, and continues in the next one. The node must notice
+/// the writes that are missing in between.
 #[tokio::test]
 async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     let keep = tempfile::tempdir().unwrap();
@@ -278,71 +280,6 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     assert_eq!(indexes(&mut log).await, [0, 1]);
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(1, 1)));
     assert!(log.torn().is_some());
-}
-
-/// RocksDB starts a log before it has synced the previous one. A power cut may keep the newer log,
-/// and shorten the older one to its synced length or anywhere after it.
-#[tokio::test]
-async fn a_hole_between_two_logs_is_refused_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("node");
-    DataDir::create(&path).unwrap();
-    let (dir, mut log) = open(&path).unwrap();
-    log.save_vote(&vote(1, 1)).await.unwrap();
-    append(&mut log, 1, 0, 10).await;
-    drop(dir); // stops writing the rollback guard
-    let killed = keep.path().join("killed");
-    copy(&path, &killed);
-    let older = newest_log(&path);
-    let mut ends = Vec::new();
-    while newest_log(&path) == older {
-        ends.push(fs::read(&older).unwrap().len());
-        append_large(&mut log, 1 << 20).await;
-    }
-    let in_killed = |log: &Path| killed.join("db").join(log.file_name().unwrap());
-    let newer = newest_log(&path);
-    fs::copy(&newer, in_killed(&newer)).unwrap();
-    let killed = Killed {
-        path: killed.clone(),
-        _keep: keep,
-        guarded: 0,
-        synced: 0,
-    };
-    let (written, entries) = (fs::read(&older).unwrap(), 10 + ends.len());
-    let whole = ends.pop().unwrap();
-    assert!(ends.len() > 1 && whole == written.len());
-    for end in ends {
-        fs::write(in_killed(&older), &written[..end]).unwrap();
-        let missing = format!(
-            "{}: writes are missing after byte {end}",
-            in_killed(&older).display()
-        );
-        refused_twice(&killed, &[&missing]);
-    }
-    fs::write(in_killed(&older), written).unwrap();
-    let (_folder, mut log) = open(&killed.path).unwrap();
-    assert_eq!(indexes(&mut log).await.len(), entries);
-}
-
-/// The reverse: the logs that RocksDB leaves when it is closed (here) or killed (`kill_store.rs`)
-/// have no missing part.
-#[tokio::test]
-async fn a_node_that_closed_with_two_logs_starts_again_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let path = keep.path().join("node");
-    DataDir::create(&path).unwrap();
-    for term in 1..5 {
-        let (dir, mut log) = open(&path).unwrap();
-        log.save_vote(&vote(term, 1)).await.unwrap();
-        let next = log.durable().last.map_or(0, |last| last.index + 1);
-        append(&mut log, term, next, next + 10).await;
-        let older = newest_log(&path);
-        while newest_log(&path) == older {
-            append_large(&mut log, 1 << 20).await;
-        }
-        drop((dir, log));
-        assert!(older.exists(), "two logs are left");
-    }
 }
 
 #[tokio::test]

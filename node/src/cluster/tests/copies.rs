@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft_store::command::FORMAT;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::GrantDecision;
 use tokio::time::timeout;
@@ -73,6 +74,12 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_beside_the_original_is_not_trusted_r11() {
     let mut world = World::enrolled().await;
+    // A copy without the last entries would be refused for that reason.
+    let has_all = |_: &View| {
+        let state = world.nodes[&3].replica().unwrap().state();
+        state.format == FORMAT && !state.keys.is_empty()
+    };
+    world.sees(3, "all entries", has_all).await;
     world.stop(3).await;
     let copy = world.copy(3, "copy");
     let second_copy = world.copy(3, "second copy");
@@ -84,10 +91,8 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
     let clone = world.start_folder(&copy, ANY.parse().unwrap()).await;
     let stop = stopped(&clone).await;
     assert_eq!(stop.exit, Exit::Damaged);
-    // The leader may answer first, and notice that it lacks an entry which the original has received since.
-    let reasons = ["two processes have boot counter", "it had acknowledged"];
     assert!(
-        reasons.iter().any(|text| stop.what.contains(text)),
+        stop.what.contains("two processes have boot counter"),
         "{stop}"
     );
     drop(clone);

@@ -1,5 +1,7 @@
 //! Three nodes with real data directories, for tests.
 
+mod resources;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
@@ -23,6 +25,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
+pub(super) use self::resources::count_a_boot;
+use self::resources::{copy_folder, free, listen, reserve_port, start_on};
 use crate::cluster::{Cluster, MemberSpec, Setup, View};
 use crate::config::{Snapshots, Times};
 use crate::exit::ExitError;
@@ -328,77 +332,6 @@ impl World {
         seen.unwrap_or_else(|_| panic!("node {id} does not see {what}"))
             .unwrap()
             .clone()
-    }
-}
-
-/// Reserves a free port.
-fn reserve_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    socket
-}
-
-/// Listens as soon as the port is free, which may be a moment after the last node has ended.
-async fn listen(at: SocketAddr) -> TcpListener {
-    let ends = soon();
-    loop {
-        match TcpListener::bind(at).await {
-            Ok(listener) => return listener,
-            Err(error) => assert!(Instant::now() < ends, "{at}: {error}"),
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
-async fn start_on(data_dir: DataDir, listener: TcpListener) -> Result<Cluster, ExitError> {
-    let address = listener.local_addr().unwrap().to_string();
-    let transport = TlsTransport::new(data_dir.identity().key(), listener).unwrap();
-    Cluster::start(Setup {
-        data_dir,
-        transport,
-        times: Times::default(),
-        snapshots: Snapshots::default(),
-        clock: Arc::new(|| Duration::from_secs(CLOCK.fetch_add(1, Ordering::Relaxed))),
-        audit: None,
-        address,
-    })
-    .await
-}
-
-/// Waits until a data directory is no longer in use. The last task of a node ends a moment after
-/// the node.
-async fn free(directory: &Path) {
-    let ends = soon();
-    loop {
-        let locked = fs::File::open(directory).unwrap().try_lock().is_err();
-        if !locked {
-            return;
-        }
-        assert!(
-            Instant::now() < ends,
-            "{} is still open",
-            directory.display()
-        );
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
-/// Opens and closes a data directory, which increases its boot counter.
-pub(super) fn count_a_boot(directory: &Path) -> Result<(), DataDirError> {
-    DataDir::open(directory, None).map(drop)
-}
-
-fn copy_folder(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_folder(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).unwrap();
-        }
     }
 }
 

@@ -1,0 +1,77 @@
+//! The ports and data directories of the nodes.
+
+use super::*;
+
+/// Reserves a free port.
+pub(super) fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    socket
+}
+
+/// Listens as soon as the port is free, which may be a moment after the last node has ended.
+pub(super) async fn listen(at: SocketAddr) -> TcpListener {
+    let ends = soon();
+    loop {
+        match TcpListener::bind(at).await {
+            Ok(listener) => return listener,
+            Err(error) => assert!(Instant::now() < ends, "{at}: {error}"),
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+pub(super) async fn start_on(
+    data_dir: DataDir,
+    listener: TcpListener,
+) -> Result<Cluster, ExitError> {
+    let address = listener.local_addr().unwrap().to_string();
+    let transport = TlsTransport::new(data_dir.identity().key(), listener).unwrap();
+    Cluster::start(Setup {
+        data_dir,
+        transport,
+        times: Times::default(),
+        snapshots: Snapshots::default(),
+        clock: Arc::new(|| Duration::from_secs(CLOCK.fetch_add(1, Ordering::Relaxed))),
+        audit: None,
+        address,
+    })
+    .await
+}
+
+/// Waits until a data directory is no longer in use. The last task of a node ends a moment after
+/// the node.
+pub(super) async fn free(directory: &Path) {
+    let ends = soon();
+    loop {
+        let locked = fs::File::open(directory).unwrap().try_lock().is_err();
+        if !locked {
+            return;
+        }
+        assert!(
+            Instant::now() < ends,
+            "{} is still open",
+            directory.display()
+        );
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Opens and closes a data directory, which increases its boot counter.
+pub(in crate::cluster::tests) fn count_a_boot(directory: &Path) -> Result<(), DataDirError> {
+    DataDir::open(directory, None).map(drop)
+}
+
+pub(super) fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let target = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy_folder(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
