@@ -1,14 +1,17 @@
-//! Public, secret and encrypted keys.
+//! Public, secret, encrypted and shared keys.
 
 mod encrypted;
 mod hash;
 mod public;
+mod scalar;
 mod secret;
+mod sharing;
 
 pub use encrypted::{DecryptError, EncryptedSecretKey};
 pub use hash::PublicKeyHash;
 pub use public::{PublicKey, Verified, VerifyError};
 pub use secret::{RandomnessError, SecretKey};
+pub use sharing::{Sharing, SharingError};
 
 /// The domain separation tag of BLS signatures in the proof-of-possession scheme (Octez,
 /// `bls12_381_signature.ml`, `MinPk.Pop`).

@@ -1,8 +1,8 @@
 //! Keys, hashes and signatures of Tezos, and the messages that a baker asks to sign.
 //!
 //! **Invariant:** no clock, file, socket or async runtime: the same bytes always give the same
-//! result. The only exceptions are [`SecretKey::generate`] and [`SecretKey::encrypt`], which use
-//! random numbers of the system.
+//! result. The only exceptions are [`SecretKey::generate`], [`SecretKey::encrypt`] and
+//! [`Sharing::split`], which use random numbers of the system.
 
 pub mod authentication;
 mod base58;
@@ -25,7 +25,7 @@ pub use error::ParseError;
 pub use hash::Digest;
 pub use key::{
     DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, RandomnessError, SecretKey,
-    Verified, VerifyError,
+    Sharing, SharingError, Verified, VerifyError,
 };
 pub use level_round::{Level, LevelRound, Round};
 pub use message::{Ballot, Kind, OperationName};

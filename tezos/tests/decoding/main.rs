@@ -19,6 +19,8 @@ mod properties;
 #[cfg(test)]
 mod published;
 #[cfg(test)]
+mod sharing;
+#[cfg(test)]
 mod signatures;
 #[cfg(test)]
 mod tacoinfra;

@@ -1,0 +1,145 @@
+//! Keys that are split into shares.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tezos::{Curve, SecretKey, Sharing, SharingError, Signature};
+
+use crate::vectors::{self, bytes, curve, text};
+
+const MESSAGE: &[u8] = b"\x13 an attestation";
+
+fn generate() -> SecretKey {
+    SecretKey::generate(Curve::Bls12_381).unwrap()
+}
+
+/// Returns the parts of each group of holders, also of the empty one.
+fn groups(shares: &BTreeMap<u64, SecretKey>, message: &[u8]) -> Vec<BTreeMap<u64, Signature>> {
+    let parts: Vec<_> = shares
+        .iter()
+        .map(|(id, share)| (*id, share.sign(message)))
+        .collect();
+    let group = |bits: u32| {
+        let chosen = parts
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| bits >> at & 1 == 1);
+        chosen.map(|(_, part)| part.clone()).collect()
+    };
+    (0..1 << parts.len()).map(group).collect()
+}
+
+#[test]
+fn every_large_enough_group_makes_the_signature_of_the_key() {
+    let key = generate();
+    let five = [1, 2, 7, 300, u64::MAX];
+    for (threshold, holders) in [(2, &five[..3]), (3, &five), (4, &five)] {
+        let holders = BTreeSet::from_iter(holders.iter().copied());
+        let (sharing, shares) = Sharing::split(&key, threshold, &holders).unwrap();
+        for parts in groups(&shares, MESSAGE) {
+            let expected = (parts.len() >= threshold).then(|| key.sign(MESSAGE));
+            assert_eq!(sharing.combine(&parts), expected, "{:?}", parts.keys());
+        }
+        for (holder, share) in &shares {
+            assert_eq!(
+                sharing.public_share(*holder).as_ref(),
+                Some(share.public_key())
+            );
+            assert_ne!(share.public_key(), key.public_key());
+        }
+        assert_eq!(sharing.public_share(0), None);
+    }
+}
+
+#[test]
+fn shares_make_the_published_signatures() {
+    let mut made = 0;
+    for entry in vectors::octez("sign") {
+        let Some(secret) = entry["secret_key"]
+            .as_str()
+            .filter(|_| curve(&entry) == Curve::Bls12_381)
+        else {
+            continue;
+        };
+        let key = SecretKey::parse(secret).unwrap();
+        let (sharing, shares) = Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
+        for parts in groups(&shares, &bytes(&entry, "message_hex"))
+            .iter()
+            .filter(|it| it.len() == 2)
+        {
+            assert_eq!(
+                sharing.combine(parts).unwrap().to_string(),
+                text(&entry, "signature")
+            );
+            made += 1;
+        }
+    }
+    assert!(made >= 3);
+}
+
+#[test]
+fn fewer_shares_than_the_threshold_make_no_signature() {
+    let key = generate();
+    let (sharing, shares) = Sharing::split(&key, 3, &(1..=5).collect()).unwrap();
+    // A thief with two shares adds them up as if two were enough.
+    let coefficients: Vec<_> = sharing.coefficients().take(2).cloned().collect();
+    let lower = Sharing::new(&coefficients, [1, 2, 3].into()).unwrap();
+    let parts = [1, 2].map(|id| (id, shares[&id].sign(MESSAGE))).into();
+    assert_ne!(lower.combine(&parts).unwrap(), key.sign(MESSAGE));
+}
+
+#[test]
+fn the_shares_of_two_splits_do_not_fit_together() {
+    let key = generate();
+    let split = || Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
+    let ((old, old_shares), (new, new_shares)) = (split(), split());
+    assert_ne!(old.id(), new.id());
+    let parts = [
+        (1, old_shares[&1].sign(MESSAGE)),
+        (2, new_shares[&2].sign(MESSAGE)),
+    ]
+    .into();
+    assert_ne!(new.combine(&parts).unwrap(), key.sign(MESSAGE));
+}
+
+#[test]
+fn a_part_must_be_a_point_of_a_holder() {
+    let key = generate();
+    let (sharing, shares) = Sharing::split(&key, 2, &[1, 2, 3].into()).unwrap();
+    let own = (2, shares[&2].sign(MESSAGE));
+    let mut infinity = [0; 96];
+    infinity[0] = 0xc0;
+    for raw in [infinity, [0xff; 96]] {
+        let other = (1, Signature::from_raw(Curve::Bls12_381, &raw).unwrap());
+        assert_eq!(sharing.combine(&[other, own.clone()].into()), None);
+    }
+    assert_eq!(sharing.combine(&[(0, key.sign(MESSAGE)), own].into()), None);
+}
+
+#[test]
+fn a_split_that_gives_away_the_key_is_refused() {
+    let key = generate();
+    let split = |threshold, holders: &[u64]| {
+        Sharing::split(&key, threshold, &holders.iter().copied().collect()).unwrap_err()
+    };
+    assert!(matches!(split(2, &[0, 1, 2]), SharingError::Holders));
+    for (threshold, count) in [
+        (0, 3),
+        (1, 3),
+        (1, 1),
+        (4, 3),
+        (2, 4),
+        (2, 5),
+        (usize::MAX, 3),
+    ] {
+        let error = split(threshold, &[1, 2, 3, 4, 5][..count]);
+        assert!(
+            matches!(error, SharingError::Threshold),
+            "{threshold} of {count}"
+        );
+    }
+    let tz1 = SecretKey::generate(Curve::Ed25519).unwrap();
+    assert!(matches!(
+        Sharing::split(&tz1, 2, &[1, 2, 3].into()),
+        Err(SharingError::Curve)
+    ));
+}
