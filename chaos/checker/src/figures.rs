@@ -99,14 +99,7 @@ impl Count {
                 request, status, ..
             } => {
                 let asked_us = self.open.remove(request);
-                match status {
-                    200 => {
-                        self.figures.signed = self.figures.signed.saturating_add(1);
-                        self.signed(asked_us.unwrap_or(at_us), at_us);
-                    }
-                    400..500 => self.figures.refused = self.figures.refused.saturating_add(1),
-                    _ => self.figures.failed = self.figures.failed.saturating_add(1),
-                }
+                self.answered(*status, asked_us.unwrap_or(at_us), at_us);
             }
             Event::Fault {
                 fault,
@@ -148,6 +141,9 @@ impl Count {
             | Event::StateHash { .. }
             | Event::OtherDisk { .. }
             | Event::Signed { .. }
+            | Event::Part { .. }
+            | Event::Traitor { .. }
+            | Event::Combined { .. }
             | Event::Released { .. }
             | Event::Refused { .. }
             | Event::Proved { .. }
@@ -157,6 +153,17 @@ impl Count {
             | Event::OperatorReplied { .. }
             | Event::Healed { .. }
             | Event::State { .. } => {}
+        }
+    }
+
+    fn answered(&mut self, status: u16, asked_us: u64, at_us: u64) {
+        match status {
+            200 => {
+                self.figures.signed = self.figures.signed.saturating_add(1);
+                self.signed(asked_us, at_us);
+            }
+            400..500 => self.figures.refused = self.figures.refused.saturating_add(1),
+            _ => self.figures.failed = self.figures.failed.saturating_add(1),
         }
     }
 

@@ -269,6 +269,27 @@ pub enum Event {
         /// The signature.
         signature: String,
     },
+    /// A node signed a message with its share of a key.
+    Part {
+        /// The node.
+        node: u64,
+        /// The key.
+        key: String,
+        /// The message, hexadecimal.
+        bytes: String,
+    },
+    /// The test has taken over a node. Only the promises of shared keys count in such a run.
+    Traitor {
+        /// The node.
+        node: u64,
+    },
+    /// The traitor has got a valid signature.
+    Combined {
+        /// The key.
+        key: String,
+        /// The message, hexadecimal.
+        bytes: String,
+    },
     /// The node that decided released a signature.
     Released {
         /// The node.

@@ -12,6 +12,7 @@ mod one_signature;
 mod operators;
 mod order;
 mod own_signatures;
+mod parts;
 mod policy;
 mod processes;
 mod reason;
@@ -51,10 +52,15 @@ pub(crate) enum Scope {
     AllClusters,
     /// The only cluster.
     OnlyCluster,
+    /// A cluster with a traitor, which breaks all promises that rest on Raft.
+    Traitor,
 }
 
 /// Returns the checks for a part of a history.
 pub(crate) fn checks<'c>(scope: Scope) -> Vec<Box<dyn Check<'c> + 'c>> {
+    if scope == Scope::Traitor {
+        return vec![Box::<parts::Parts<'c>>::default()];
+    }
     let mut checks: Vec<Box<dyn Check<'c> + 'c>> = Vec::new();
     if scope != Scope::OneCluster {
         checks.push(Box::<one_message::OneMessage<'c>>::default());
@@ -90,5 +96,6 @@ fn of_one_cluster<'c>() -> Vec<Box<dyn Check<'c> + 'c>> {
         Box::<removed::Removed>::default(),
         Box::<state_hashes::StateHashes<'c>>::default(),
         Box::<own_signatures::OwnSignatures<'c>>::default(),
+        Box::<parts::Parts<'c>>::default(),
     ]
 }

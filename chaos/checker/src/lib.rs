@@ -51,7 +51,12 @@ pub fn check(lines: &[Line]) -> CheckResult {
     let mut found = Findings::default();
     let is_same = |_: &Line, next: &Line| !matches!(next.event, Event::Run { .. });
     let clusters: Vec<&[Line]> = lines.chunk_by(is_same).collect();
-    if clusters.len() > 1 {
+    if lines
+        .iter()
+        .any(|line| matches!(line.event, Event::Traitor { .. }))
+    {
+        check_lines(lines, 1, Scope::Traitor, &mut found);
+    } else if clusters.len() > 1 {
         let mut first: usize = 1;
         for cluster in clusters {
             check_lines(cluster, first, Scope::OneCluster, &mut found);

@@ -304,6 +304,9 @@ impl<'h> Parser<'h> {
                 parsed.message = self.message(key, bytes);
                 parsed.signature = Some(self.signature(signature));
             }
+            Event::Part { key, bytes, .. } | Event::Combined { key, bytes } => {
+                parsed.message = self.message(key, bytes);
+            }
             _ => {}
         }
         parsed

@@ -51,6 +51,12 @@ pub enum Invariant {
     I20,
     /// The cluster never takes its own signature for that of another signer.
     I21,
+    /// An honest node makes its part for only one message of each key, chain, kind, level and round.
+    I22,
+    /// An honest node makes no part that no baker has requested, and none for an operation.
+    I23,
+    /// A traitor gets no signature that no baker has requested, and none of an operation.
+    I24,
     /// The history proves nothing: it is incomplete or contradictory, or nothing was signed. This
     /// says nothing about the signer.
     Evidence,
@@ -58,7 +64,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants, in the order of their numbers.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 25] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -80,6 +86,9 @@ impl Invariant {
         Self::I19,
         Self::I20,
         Self::I21,
+        Self::I22,
+        Self::I23,
+        Self::I24,
         Self::Evidence,
     ];
 
@@ -107,6 +116,9 @@ impl Invariant {
             Self::I19 => "after a change of the voters, one of them may fail",
             Self::I20 => "all nodes have the same state after the same entry",
             Self::I21 => "no own signature is taken for that of another signer",
+            Self::I22 => "a node's parts are for one message per level and round",
+            Self::I23 => "parts only for consensus messages that a baker has requested",
+            Self::I24 => "a traitor gets only consensus messages that a baker has requested",
             Self::Evidence => "the history is complete, and something was signed",
         }
     }

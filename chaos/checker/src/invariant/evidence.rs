@@ -239,6 +239,7 @@ fn nodes_of(event: &Event) -> Vec<u64> {
         | Event::Signed { node: 0, .. }
         | Event::Run { .. }
         | Event::Answered { .. }
+        | Event::Combined { .. }
         | Event::OperatorAsked { .. }
         | Event::Decided { .. }
         | Event::OperatorReplied { .. }
@@ -255,6 +256,8 @@ fn nodes_of(event: &Event) -> Vec<u64> {
         | Event::OtherDisk { node }
         | Event::Asked { node, .. }
         | Event::Signed { node, .. }
+        | Event::Part { node, .. }
+        | Event::Traitor { node }
         | Event::Released { node, .. }
         | Event::Refused { node, .. }
         | Event::Proved { node, .. }

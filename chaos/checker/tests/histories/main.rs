@@ -18,6 +18,7 @@ mod good;
 mod healing;
 mod members;
 mod operators;
+mod parts;
 mod policies;
 mod processes;
 mod recovered;
