@@ -14,8 +14,9 @@ use std::{env, fs};
 use cli::dev::cluster::Cluster;
 use cli::dev::config::Plan;
 use tempfile::TempDir;
-use tezos::{Curve, SecretKey};
+use tezos::{Curve, PublicKey, SecretKey};
 
+use crate::real::test_keys::TestKey;
 use crate::results::results_dir;
 use crate::screen;
 pub use connection::Signer;
@@ -56,11 +57,17 @@ pub struct Args {
 type Error = Box<dyn std::error::Error>;
 
 /// What is measured with one cluster: the name of its keystore, and its mode of signatures.
-const CLUSTERS: [(&str, &str); 3] = [
+const CLUSTERS: [(&str, &str); 4] = [
     ("file", "deterministic"),
     ("file", "recorded"),
+    (SHARE, "deterministic"),
     ("SoftHSM", "recorded"),
 ];
+
+/// The keystore in the row of a key that no node has.
+const SHARE: &str = "share";
+const SHARE_SETTINGS: &str =
+    "signer.bakers = [\"edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav\"]";
 
 /// The keystore in the row of another signer.
 const OTHER: &str = "other";
@@ -83,6 +90,7 @@ struct Build {
     /// Its path, if this is not the program to measure.
     other: Option<String>,
     cluster: Cluster,
+    keys: Vec<PublicKey>,
     dir: TempDir,
 }
 
@@ -114,19 +122,19 @@ async fn measure(args: &Args) -> Result<(), Error> {
     }
     let mut rows = Vec::new();
     for (keystore, signatures) in CLUSTERS {
-        let is_hsm = keystore == "SoftHSM";
-        if args.quick && is_hsm {
+        if args.quick && keystore != "file" {
             continue;
         }
         screen::note(&format!(
             "measuring {signatures} signatures, keystore: {keystore}"
         ));
-        let curves = match args.quick {
-            true => &[Curve::Ed25519],
-            false => Curve::ALL,
+        let curves = match (keystore, args.quick) {
+            (SHARE, _) => &[],
+            (_, true) => [Curve::Ed25519].as_slice(),
+            (_, false) => Curve::ALL,
         };
-        let builds = match start(args, curves, signatures, is_hsm).await {
-            Err(error) if is_hsm => {
+        let builds = match start(args, curves, (keystore, signatures)).await {
+            Err(error) if keystore == "SoftHSM" => {
                 screen::note(&format!("skipped: {error}"));
                 continue;
             }
@@ -140,7 +148,7 @@ async fn measure(args: &Args) -> Result<(), Error> {
     let times = args.failovers.unwrap_or(if args.quick { 0 } else { 20 });
     if times > 0 {
         screen::note("measuring failovers");
-        let mut builds = start(args, &[Curve::Ed25519], "deterministic", false).await?;
+        let mut builds = start(args, &[Curve::Ed25519], ("file", "deterministic")).await?;
         failovers = failover::measure(&mut builds, times).await?;
     }
     table::print(&rows, &failovers);
@@ -151,8 +159,7 @@ async fn measure(args: &Args) -> Result<(), Error> {
 async fn start(
     args: &Args,
     curves: &[Curve],
-    signatures: &'static str,
-    is_hsm: bool,
+    (keystore, signatures): (&str, &'static str),
 ) -> Result<Vec<Build>, Error> {
     let own = match &args.quorate {
         Some(program) => program.clone(),
@@ -161,6 +168,7 @@ async fn start(
     let others = args
         .compare
         .iter()
+        .filter(|_| keystore != SHARE) // earlier versions have no shares
         .map(|path| (path, Some(path.display().to_string())));
     let mut builds = Vec::new();
     for (program, other) in [(&own, None)].into_iter().chain(others) {
@@ -173,19 +181,49 @@ async fn start(
             signer_port: 0,
             curves: curves.to_vec(),
             signatures,
-            tokens: if is_hsm { vec![1, 2, 3] } else { Vec::new() },
-            settings: "times.drain_wait_ms = 1",
+            tokens: if keystore == "SoftHSM" {
+                vec![1, 2, 3]
+            } else {
+                Vec::new()
+            },
+            settings: if keystore == SHARE {
+                SHARE_SETTINGS
+            } else {
+                "times.drain_wait_ms = 1"
+            },
         };
         let mut cluster = Cluster::create(&plan).await?;
         cluster.start().await?;
-        prepare(&cluster, args).await?;
+        let mut keys = cluster.keys().to_vec();
+        match keystore {
+            SHARE => keys.push(add_shared_key(&cluster, dir.path()).await?),
+            _ => prepare(&cluster, args).await?,
+        }
         builds.push(Build {
+            keys,
             other,
             cluster,
             dir,
         });
     }
     Ok(builds)
+}
+
+/// Gives each node its share of a new key, and enrolls that.
+async fn add_shared_key(cluster: &Cluster, dir: &Path) -> Result<PublicKey, Error> {
+    let key = TestKey::shared(
+        "consensus",
+        fs::read_to_string(dir.join("password"))?.trim(),
+    )?;
+    for node in cluster.nodes() {
+        key.write(node.id(), &node.data_dir().join("keys"))?;
+        node.run(&["key", "reload"]).await?;
+    }
+    let text = key.public_key.to_string();
+    let node = cluster.nodes().first().ok_or("there is no node")?;
+    node.run(&["key", "enroll", &text, "--any-chain-from", "0", "--yes"])
+        .await?;
+    Ok(key.public_key)
 }
 
 /// Gives the cluster the keys and the history that the arguments ask for.
@@ -226,13 +264,13 @@ async fn measure_keys(
             keystore,
             signatures,
             curve,
-            limit: Limit::new(curve, signatures == "recorded")?,
+            limit: Limit::new(curve, signatures == "recorded", keystore == SHARE)?,
             loads: Default::default(),
         })
     };
     let mut rows = Vec::new();
     for build in builds {
-        for key in build.cluster.keys() {
+        for key in &build.keys {
             let row = row(build.other.clone(), (keystore, signatures), key.curve())?;
             rows.push((row, key.hash(), Some(&build.cluster)));
         }
@@ -251,8 +289,10 @@ async fn measure_keys(
                     let mut nodes: Vec<_> = cluster.nodes().iter().collect();
                     nodes.sort_by_key(|node| node.id() != leader);
                     let processes = nodes.iter().filter_map(|node| node.pid()).collect();
-                    let [leader, follower] =
-                        [leader, follower].map(|id| Signer::of(cluster, id, *key));
+                    let [leader, follower] = [leader, follower].map(|id| {
+                        Signer::of(cluster, id, *key)
+                            .map(|signer| signer.signing_requests(keystore == SHARE))
+                    });
                     (Some(leader?), Some(follower?), processes)
                 }
                 None => (against.cloned(), None, Vec::new()),

@@ -228,5 +228,10 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::RemovedNodeTrusted
         | Mutant::RecoveredFromBackup
         | Mutant::OldNodesNotStopped => Theme::Members,
+        Mutant::PartNotGranted
+        | Mutant::PartBeforeApplied
+        | Mutant::BakerNotChecked
+        | Mutant::BakersFromState
+        | Mutant::OperationWithShare => Theme::Traitor,
     }
 }

@@ -22,7 +22,7 @@ mod scenario;
 mod scenarios;
 mod stale;
 mod stop;
-mod test_keys;
+pub(crate) mod test_keys;
 mod time_of_day;
 mod world;
 

@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::process::Command;
 use std::time::Duration;
 
+use chaos::sim::coverage::Counts;
 use chaos::sim::plan::Theme;
 use chaos::sim::saved_seed::{self, SavedSeed};
 use chaos::sim::schedule::{Outcome, Schedule};
@@ -33,6 +34,30 @@ fn every_theme_keeps_all_promises() {
         assert!(outcome.is_ok(), "{theme:?}: {}", failures(&outcome));
         assert!(outcome.counts.of("answer: signed") > 0, "{theme:?}");
     }
+}
+
+/// A traitor whose attacks all fail for another reason would prove nothing.
+#[test]
+fn a_traitor_signs_twice_only_if_two_bakers_ask() {
+    let mut counts = Counts::default();
+    let attacks = [
+        "traitor: a node took its log",
+        "traitor: an honest leader refused",
+        "traitor: got no part",
+        "traitor: signed twice for two bakers",
+    ];
+    let has_all = (1..=100).any(|seed| {
+        let schedule = Schedule {
+            seed,
+            span: SPAN,
+            theme: Some(Theme::Traitor),
+        };
+        let outcome = schedule.run();
+        assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
+        counts.add(&outcome.counts);
+        attacks.iter().all(|attack| counts.of(attack) > 0)
+    });
+    assert!(has_all, "{counts}");
 }
 
 #[test]

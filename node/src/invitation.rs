@@ -77,6 +77,9 @@ pub struct Welcome {
     pub baker: Option<PublicKeyHash>,
     /// Whether the inviting node keeps its keys in an HSM.
     pub has_hsm: bool,
+    /// Whether it has a share of a key, which it never sends.
+    #[serde(default)]
+    pub has_shares: bool,
 }
 
 impl Invitation {

@@ -1,10 +1,11 @@
 //! Requests to the signer. A follower forwards them to the leader unchanged.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use raft_store::policy::{ProveRequest, StopRequest};
 use serde::{Deserialize, Serialize};
-use tezos::PublicKeyHash;
+use tezos::{Digest, PublicKeyHash, Signature};
 
 /// A request to the signer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +33,20 @@ pub struct SignRequest {
     /// because a follower may not know the latest ones.
     pub authorized_only: bool,
 }
+
+/// A leader's request for another node's part of a signature.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartRequest {
+    /// What the baker has sent.
+    pub request: SignRequest,
+    /// The index of the entry that granted it.
+    pub entry: u64,
+    /// The splits of the key that the leader has a share of.
+    pub splits: BTreeSet<Digest>,
+}
+
+/// The parts of one node, by the id of their split.
+pub type Parts = BTreeMap<Digest, Signature>;
 
 impl SignerRequest {
     /// Returns the key that is to sign.

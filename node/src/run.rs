@@ -107,7 +107,7 @@ fn start(file: &Path) -> Result<(), ExitError> {
     };
     let data_dir = retry(open, DataDirError::may_pass)?;
     // Each takes about 20 ms, in which this node signs nothing.
-    let keys = data_dir.read_ahead(|| LateKeys::open(&config.keystores))?;
+    let keys = data_dir.read_ahead(|| LateKeys::open(&config.keystores, &config.signer.bakers))?;
     let listeners = retry(
         || runtime.block_on(Listeners::bind(&config)),
         |error| error.exit == Exit::Io,

@@ -6,7 +6,7 @@
 //! | `decide`: decode the whole message                                | `SignableMessage`  |
 //! | check the policy of the key                                       | `AllowedConsensus` |
 //! | `sign_consensus`: raise the watermark on disk of a majority       | `Grant`            |
-//! | sign the message that the grant owns                              | `Signed`           |
+//! | sign the message that the grant owns, or add up its parts         | `Signed`           |
 //! | release the signature; if it must be recorded, commit it first    | `Released`         |
 //! | `finish`: count the reply, log it                                 | `Reply`            |
 //!
@@ -19,6 +19,8 @@ mod client;
 mod context;
 mod forward;
 mod key_holder;
+mod shared;
+mod signers;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -31,18 +33,19 @@ use raft_store::mutant::{self, Mutant};
 use raft_store::policy::{self, AllowedConsensus, AllowedOther, PolicyDecision};
 use raft_store::replica::{GrantDecision, PermitDecision, ReleaseDecision, Replica};
 use raft_store::runtime;
-use raft_store::state::{SignatureMode, State};
+use raft_store::state::State;
 use tezos::PublicKeyHash;
-use tezos::message::{ConsensusMessage, SignableMessage};
-use tokio::sync::oneshot;
+use tezos::message::SignableMessage;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Admission;
 use crate::chain_head::ChainHead;
 use crate::cluster::{Cluster, StateCheck};
 use crate::config::{Limits, Times};
-use crate::keys::{Keyring, SignError, Signer};
+use crate::keys::Keyring;
 use crate::metrics::{Metrics, Stage, Via};
+use crate::peers::FORWARDED_MAX;
 use crate::reply::{Failed, Reply};
 use crate::request::SignerRequest;
 pub use client::ClientAddress;
@@ -59,6 +62,9 @@ pub struct SignPath {
     admission: Admission<PublicKeyHash>,
     forwarder: Forwarder,
     deadline: Duration,
+    sign_timeout: Duration,
+    /// Limits the requests for parts that wait for their entry.
+    waiting_parts: Semaphore,
     metrics: Arc<Metrics>,
     head: ChainHead,
 }
@@ -75,6 +81,7 @@ impl SignPath {
         metrics: Arc<Metrics>,
         head: ChainHead,
     ) -> Arc<Self> {
+        keyring.set_node(replica.node_id());
         let path = Arc::new(Self {
             forwarder: Forwarder::new(cluster.clone(), times.leader_wait),
             cluster,
@@ -82,6 +89,8 @@ impl SignPath {
             keyring,
             admission: Admission::new(limits.in_flight_max, limits.in_flight_per_key_max),
             deadline: times.deadline,
+            sign_timeout: times.sign_timeout,
+            waiting_parts: Semaphore::new(FORWARDED_MAX),
             metrics,
             head,
         });
@@ -218,6 +227,9 @@ impl SignPath {
         if let StateCheck::Unclear { node, entry } = self.cluster.view().borrow().state_check {
             return Err(Failed::StatesDiffer { node, entry });
         }
+        if self.needs_whole_key(context.request) {
+            return Ok(context.refuse(Refusal::SharedKey));
+        }
         let decision = match context.request {
             SignerRequest::Sign(request) => {
                 let decoded = SignableMessage::decode(request.key.curve(), request.bytes.clone());
@@ -287,7 +299,13 @@ impl SignPath {
         if let Some(reason) = self.cluster.lost_cluster_signs() {
             return Err(Failed::LostClusterSigns { reason });
         }
-        self.check_can_sign(allowed.consensus(), context)?;
+        let shared = match self.check_shared(context) {
+            Ok(shared) => shared,
+            Err(reply) => return Ok(reply),
+        };
+        if shared.is_none() {
+            self.check_can_sign(allowed.consensus(), context)?;
+        }
         let advance = self.replica.advance(allowed, context.deadline);
         let grant = match self.metrics.time(Stage::Commit, advance).await? {
             GrantDecision::Grant(grant) => grant,
@@ -297,9 +315,20 @@ impl SignPath {
             GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
         context.entry = Some(grant.entry());
-        let signer = self.signer(grant.signature_mode(), context)?;
-        let signed = self.metrics.time(Stage::Sign, signer.sign(grant)).await;
-        let signed = signed.map_err(|error| self.cannot_sign(&error, context))?;
+        let signing = async {
+            if let Some(shared) = shared {
+                return self.sign_shared(grant, shared, context).await;
+            }
+            let signed = self
+                .signer(grant.signature_mode(), context)?
+                .sign(grant)
+                .await;
+            signed.map_err(|error| self.cannot_sign(&error, context).into())
+        };
+        let signed = match self.metrics.time(Stage::Sign, signing).await {
+            Ok(signed) => signed,
+            Err(reply) => return Ok(reply),
+        };
         let release = self.replica.release(signed, context.deadline);
         match self.metrics.time(Stage::Release, release).await? {
             ReleaseDecision::Released(released) => {
@@ -322,54 +351,10 @@ impl SignPath {
             PermitDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
         context.entry = Some(permit.entry());
-        // Its signature is not recorded, and the signer need not be deterministic either.
-        let signer = self.signer(SignatureMode::Recorded, context)?;
-        let released = self.metrics.time(Stage::Sign, signer.permit(permit)).await;
+        let signing = self.sign_permit(permit, context);
+        let released = self.metrics.time(Stage::Sign, signing).await;
         let released = released.map_err(|error| self.cannot_sign(&error, context))?;
         Ok(context.release(&released, false, self.replica.auditor()))
-    }
-
-    /// Checks that this node can sign `message`, before the watermark is raised in vain. A recorded
-    /// signature needs no secret key.
-    fn check_can_sign(
-        &self,
-        message: &ConsensusMessage,
-        context: &RequestContext<'_>,
-    ) -> Result<(), Failed> {
-        let mode = {
-            let state = self.replica.state();
-            let Some(key) = state.keys.get(&context.request.key()) else {
-                return Ok(());
-            };
-            let watermark = key.watermarks.get(&(message.chain(), message.kind()));
-            let recorded = watermark.and_then(|watermark| {
-                watermark.signature_for(message.level_round(), message.digest())
-            });
-            if recorded.is_some() {
-                return Ok(());
-            }
-            key.policy.signatures
-        };
-        self.signer(mode, context).map(drop)
-    }
-
-    fn signer(
-        &self,
-        mode: SignatureMode,
-        context: &RequestContext<'_>,
-    ) -> Result<Arc<dyn Signer>, Failed> {
-        let signer = self.keyring.signer(&context.request.key(), mode);
-        signer.map_err(|error| self.cannot_sign(&error, context))
-    }
-
-    fn cannot_sign(&self, error: &SignError, context: &RequestContext<'_>) -> Failed {
-        let key = context.request.key();
-        Failed::CannotSign {
-            key,
-            node: self.replica.node_id(),
-            reason: error.to_string(),
-            soon: error.restarting || self.cluster.would_transfer(&key),
-        }
     }
 
     /// Counts the reply of this node, and audits it if it is a refusal. It is logged later.

@@ -80,6 +80,16 @@ pub enum AuditEvent<'a> {
         /// The signature, with a low s.
         signature: &'a Signature,
     },
+    /// The node is about to sign a message with its share of a key. The part itself is left out, because the parts in
+    /// two audit files would make a signature.
+    Part {
+        key: PublicKeyHash,
+        /// The message.
+        #[serde(serialize_with = "as_hex")]
+        bytes: &'a [u8],
+        /// The node that adds up the parts.
+        asked_by: u64,
+    },
     /// The signature of a message is about to leave the node that decided.
     Released {
         /// The entry that allows it, unless the signature was recorded before this request.

@@ -212,7 +212,8 @@ impl fmt::Display for Proposal {
 }
 
 impl Advance {
-    pub(crate) fn new(key: &PublicKey, message: &ConsensusMessage) -> Self {
+    /// Creates the request for a message.
+    pub fn new(key: &PublicKey, message: &ConsensusMessage) -> Self {
         Self {
             key: key.hash(),
             chain: message.chain(),

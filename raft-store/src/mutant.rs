@@ -93,6 +93,16 @@ mutants! {
     OneStateDiffers = "one state differs",
     /// Look for another signer with a state that no majority has confirmed.
     OwnSignatureAccused = "other signer found without confirmation",
+    /// Sign with a share whatever this node's own state says.
+    PartNotGranted = "part for whatever the leader asks for",
+    /// Sign with a share before the entry that grants the message is applied.
+    PartBeforeApplied = "part before the entry is applied",
+    /// Sign with a share without looking at the baker's signature.
+    BakerNotChecked = "signature of the baker not checked",
+    /// Take the keys of the baker from the replicated state.
+    BakersFromState = "keys of the baker from the replicated state",
+    /// Sign an operation with a share.
+    OperationWithShare = "operation signed with a share",
 }
 
 /// Returns whether the mutant is active in this thread.

@@ -231,16 +231,19 @@ fn check_authentication(
         return Ok(());
     }
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
-    let signed_by = |client: &PublicKey| {
+    match is_signed_by(&key.policy.authorized_keys, signed, text) {
+        true => Ok(()),
+        false => Err(Refusal::BadAuthentication),
+    }
+}
+
+/// Returns whether `text` is a signature of `signed` with one of these keys.
+pub(crate) fn is_signed_by(clients: &[PublicKey], signed: &[u8], text: &str) -> bool {
+    clients.iter().any(|client| {
         Signature::parse(client.curve(), text)
             // Octez makes P-256 signatures with a high s. This one is never released, so both forms will do.
             .is_ok_and(|signature| client.verify(signed, &signature.normalized()).is_ok())
-    };
-    if key.policy.authorized_keys.iter().any(signed_by) {
-        Ok(())
-    } else {
-        Err(Refusal::BadAuthentication)
-    }
+    })
 }
 
 const fn check_authorized_only(key: &EnrolledKey, authorized_only: bool) -> Result<(), Refusal> {

@@ -17,7 +17,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub use grant::{
-    Grant, GrantDecision, Permit, PermitDecision, ReleaseDecision, Released, SignatureError, Signed,
+    BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision,
+    Released, SignatureError, Signed,
 };
 pub use propose::{CommitError, Committed};
 

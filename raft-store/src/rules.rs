@@ -109,47 +109,53 @@ fn advance(state: &mut State, request: &Advance, at_s: u64) -> Result<ApplyOutco
 
 /// Records a signature. The first one wins, and there is none once the high watermark has risen.
 fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
-    let Advance {
-        chain,
-        kind,
-        level_round,
-        digest,
-        ..
-    } = record.advance;
+    let request = &record.advance;
     let key = state
         .keys
-        .get_mut(&record.advance.key)
+        .get_mut(&request.key)
         .ok_or(Refusal::UnknownKey)?;
     if !mutant::active(Mutant::RecordNotGated) {
-        check_policy(key, &record.advance)?;
+        check_policy(key, request)?;
     }
-    let never_granted = Refusal::NeverGranted { level_round };
-    let Some(watermark) = key.watermarks.get_mut(&(chain, kind)) else {
-        return Err(never_granted);
+    check_last(key, request)?;
+    let watermark = key.watermarks.get_mut(&(request.chain, request.kind));
+    let Some(WatermarkState::Granted { digest, signature }) = watermark.map(|it| &mut it.state)
+    else {
+        let level_round = request.level_round;
+        return Err(Refusal::NeverGranted { level_round });
     };
-    match (
-        level_round.cmp(&watermark.level_round),
-        &mut watermark.state,
-    ) {
-        (Ordering::Less, _) => Err(Refusal::Overtaken {
+    if mutant::active(Mutant::SecondRecordWins) {
+        *signature = None;
+    }
+    let first = signature.get_or_insert_with(|| record.signature.clone());
+    Ok(ApplyOutcome::Recorded {
+        digest: *digest,
+        signature: first.clone(),
+    })
+}
+
+/// Checks that a key may still sign a message that was granted.
+pub(crate) fn check_granted(state: &State, request: &Advance) -> Result<(), Refusal> {
+    let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
+    check_policy(key, request)?;
+    check_last(key, request)
+}
+
+/// Checks that this is the last message that was granted for its chain and kind.
+fn check_last(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
+    let level_round = request.level_round;
+    let watermark = key.watermarks.get(&(request.chain, request.kind));
+    match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
+        Some((Ordering::Less, watermark)) => Err(Refusal::Overtaken {
             requested: level_round,
             watermark: watermark.level_round,
         }),
-        (Ordering::Greater, _) => Err(never_granted),
-        (Ordering::Equal, WatermarkState::Closed) => Err(Refusal::Closed { level_round }),
-        (Ordering::Equal, WatermarkState::Granted { digest: other, .. }) if *other != digest => {
-            Err(Refusal::Conflict { level_round })
-        }
-        (Ordering::Equal, WatermarkState::Granted { signature, .. }) => {
-            if mutant::active(Mutant::SecondRecordWins) {
-                *signature = None;
-            }
-            let first = signature.get_or_insert_with(|| record.signature.clone());
-            Ok(ApplyOutcome::Recorded {
-                digest,
-                signature: first.clone(),
-            })
-        }
+        Some((Ordering::Greater, _)) | None => Err(Refusal::NeverGranted { level_round }),
+        Some((Ordering::Equal, watermark)) => match watermark.state {
+            WatermarkState::Closed => Err(Refusal::Closed { level_round }),
+            WatermarkState::Granted { digest, .. } if digest == request.digest => Ok(()),
+            WatermarkState::Granted { .. } => Err(Refusal::Conflict { level_round }),
+        },
     }
 }
 

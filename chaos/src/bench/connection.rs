@@ -10,12 +10,16 @@ use std::time::Duration;
 use cli::dev::cluster::Cluster;
 use cli::dev::message::consensus;
 use raft_store::replica::system_clock;
-use tezos::{ChainId, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
+use tezos::authentication::authentication_message;
+use tezos::{
+    ChainId, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey, Signature,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Error;
+use crate::real::test_keys::BAKER_SECRET;
 
 /// How long a response may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,6 +33,8 @@ static RUN: LazyLock<[u8; 2]> = LazyLock::new(|| {
     [high, low]
 });
 
+static BAKER: LazyLock<Option<SecretKey>> = LazyLock::new(|| SecretKey::parse(BAKER_SECRET).ok());
+
 /// A key in a signer.
 #[derive(Clone, Debug)]
 pub struct Signer {
@@ -37,6 +43,7 @@ pub struct Signer {
     /// What comes before `/keys`.
     prefix: String,
     pub(super) key: PublicKeyHash,
+    signs_requests: bool,
 }
 
 /// One connection to a signer. It is opened again if the signer closes it after a response.
@@ -56,12 +63,21 @@ impl Signer {
         Ok(format!("{url}/{key}").parse()?)
     }
 
+    /// Sets whether the baker signs its requests, as it must for a shared key.
+    pub(super) fn signing_requests(self, signs_requests: bool) -> Self {
+        Self {
+            signs_requests,
+            ..self
+        }
+    }
+
     /// Checks that the signer makes valid signatures. The measurements have no time for that.
     pub(super) async fn check(&self) -> Result<(), Error> {
         let Self {
             address,
             prefix,
             key,
+            ..
         } = self;
         let mut connection = self.connection(0);
         let request = format!("GET {prefix}/keys/{key} HTTP/1.1\r\nhost: {address}\r\n\r\n");
@@ -110,6 +126,7 @@ impl FromStr for Signer {
             key: key
                 .parse()
                 .map_err(|error| format!("{error}; {expected}"))?,
+            signs_requests: false,
         })
     }
 }
@@ -127,18 +144,17 @@ impl Connection<'_> {
             address,
             prefix,
             key,
+            signs_requests,
         } = self.signer;
         let round = Round::new(ROUND.fetch_add(1, Ordering::Relaxed)).ok_or("no round is left")?;
         let level_round = LevelRound::new(Level::ZERO.next().unwrap_or_default(), round);
-        let message = hex::encode(consensus(
-            key.curve(),
-            Kind::Attestation,
-            self.chain,
-            level_round,
-            0,
-        ));
+        let message = consensus(key.curve(), Kind::Attestation, self.chain, level_round, 0);
+        let baker = BAKER.as_ref().filter(|_| *signs_requests);
+        let signature = baker.map(|baker| baker.sign(&authentication_message(key, &message)));
+        let query = signature.map(|signature| format!("?authentication={signature}"));
+        let (message, query) = (hex::encode(message), query.unwrap_or_default());
         Ok(format!(
-            "POST {prefix}/keys/{key} HTTP/1.1\r\nhost: {address}\r\ncontent-type: application/json\r\n\
+            "POST {prefix}/keys/{key}{query} HTTP/1.1\r\nhost: {address}\r\ncontent-type: application/json\r\n\
              content-length: {}\r\n\r\n\"{message}\"",
             message.len().saturating_add(2)
         ))

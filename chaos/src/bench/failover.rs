@@ -71,7 +71,7 @@ pub(super) async fn measure(builds: &mut [Build], times: usize) -> Result<Vec<Fa
                 name,
                 way,
                 times: Vec::new(),
-                limit: Limit::new(Curve::Ed25519, false)?,
+                limit: Limit::new(Curve::Ed25519, false, false)?,
             });
         }
     }

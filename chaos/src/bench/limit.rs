@@ -22,16 +22,19 @@ pub(super) struct Limit {
     secret: SecretKey,
     /// A recorded signature is written before it is released, so it needs a second fdatasync.
     is_recorded: bool,
+    /// The parts of a shared key need a second round trip.
+    is_shared: bool,
     fdatasync: Vec<f64>,
     round_trip: Vec<f64>,
     sign_and_verify: Vec<f64>,
 }
 
 impl Limit {
-    pub(super) fn new(curve: Curve, is_recorded: bool) -> Result<Self, Error> {
+    pub(super) fn new(curve: Curve, is_recorded: bool, is_shared: bool) -> Result<Self, Error> {
         Ok(Self {
             secret: SecretKey::generate(curve)?,
             is_recorded,
+            is_shared,
             fdatasync: Vec::new(),
             round_trip: Vec::new(),
             sign_and_verify: Vec::new(),
@@ -46,9 +49,10 @@ impl Limit {
     /// Returns the time of all steps together.
     pub(super) fn total(&self) -> f64 {
         let writes = if self.is_recorded { 2.0 } else { 1.0 };
+        let trips = if self.is_shared { 2.0 } else { 1.0 };
         let [round_trip, sign_and_verify] =
             [&self.round_trip, &self.sign_and_verify].map(|times| percentile(times, 50));
-        writes * self.fdatasync() + round_trip + sign_and_verify
+        writes * self.fdatasync() + trips * round_trip + sign_and_verify
     }
 
     /// Measures all steps once more.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use checker::history::Event;
 use cli::dev::deadline::Deadline;
 use client::{Client, ClientError, Options};
-use tezos::PublicKey;
+use tezos::{PublicKey, SecretKey};
 
 use super::error::ScenarioError;
 use super::journal::Journal;
+use super::test_keys::BAKER_SECRET;
 use super::world::World;
 
 /// How long a baker tries to get a decision. No fault lasts that long, so a message without a
@@ -50,7 +51,11 @@ impl Baker {
         for machine in world.machines() {
             let url = machine.process().signer_url();
             let endpoint = url.parse().map_err(|error| no_client(&error))?;
-            let client = Client::new(vec![endpoint], Options::default());
+            let options = Options {
+                authentication: SecretKey::parse(BAKER_SECRET).ok(),
+                ..Options::default()
+            };
+            let client = Client::new(vec![endpoint], options);
             clients.push((machine.id(), client.map_err(|error| no_client(&error))?));
         }
         Ok(Self {

@@ -6,6 +6,7 @@ use cli::dev::ports::Ports;
 use raft_store::disk;
 
 use super::error::ScenarioError;
+use super::test_keys::BAKER;
 
 /// Settings that a scenario adds to every `node.toml`.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +32,7 @@ pub(crate) fn write(file: &Path, ports: Ports, settings: &Settings) -> Result<()
         "# Written by `quorate-chaos run`; deploy/node.toml explains each line.\n\
          data_dir = \"data\"\naudit_file = \"audit.jsonl\"\n{top}\n\
          [peers]\nlisten = \"127.0.0.1:{peers}\"\n\n\
-         [signer]\nlisten = \"127.0.0.1:{signer}\"\n\n\
+         [signer]\nlisten = \"127.0.0.1:{signer}\"\nbakers = [\"{BAKER}\"]\n\n\
          [ops]\nlisten = \"127.0.0.1:{ops}\"\n\n\
          [times]\n{times}\n{sections}\
          [[keystore]]\nbackend = \"file\"\npassword_file = \"../password\"\n"

@@ -165,7 +165,7 @@ impl ScenarioContext {
         }
         let load = self.load.as_mut();
         let load = load.ok_or_else(|| ScenarioError::step("no baker is running"))?;
-        keys.iter().for_each(|key| load.add_key(&key.public_key));
+        keys.iter().for_each(|key| load.add_key(key));
         Ok(())
     }
 

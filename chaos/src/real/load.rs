@@ -15,10 +15,13 @@ use tokio::time::MissedTickBehavior;
 
 use super::baker::{Baker, Decision};
 use super::error::ScenarioError;
-use super::test_keys::{CHAIN, FIRST_LEVEL};
+use super::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 
 /// The minimum time for each level and round of a key. This is a hundred times faster than mainnet.
 const INTERVAL: Duration = Duration::from_millis(40);
+
+/// The same for a shared key, which all three nodes sign with on the cores of one machine.
+const SHARED_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The rounds of each level. The signer requires that a level takes more than a second.
 const ROUNDS: u32 = 50;
@@ -52,7 +55,7 @@ struct Counts {
 
 /// The requests for one key.
 struct KeyLoad {
-    key: PublicKey,
+    key: TestKey,
     bakers: [Baker; 2],
     random: ChaCha8Rng,
     old: VecDeque<Vec<u8>>,
@@ -72,7 +75,7 @@ impl Load {
     }
 
     /// Lets the bakers use this key.
-    pub(crate) fn add_key(&mut self, key: &PublicKey) {
+    pub(crate) fn add_key(&mut self, key: &TestKey) {
         let number = u64::try_from(self.keys.len()).unwrap_or_default();
         let counts = Arc::<Counts>::default();
         let load = KeyLoad {
@@ -82,7 +85,7 @@ impl Load {
             old: VecDeque::new(),
             counts: Arc::clone(&counts),
         };
-        self.keys.push((key.clone(), counts));
+        self.keys.push((key.public_key.clone(), counts));
         self.tasks.spawn(load.run(Arc::clone(&self.stop)));
     }
 
@@ -138,12 +141,19 @@ impl Load {
 
 impl KeyLoad {
     async fn run(mut self, stop: Arc<AtomicBool>) {
-        let mut interval = tokio::time::interval(INTERVAL);
+        let mut interval = tokio::time::interval(match self.key.is_shared() {
+            true => SHARED_INTERVAL,
+            false => INTERVAL,
+        });
+        let kinds = match self.key.role {
+            "companion" => &[Kind::Attestation],
+            _ => Kind::ALL,
+        };
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let levels = (FIRST_LEVEL..).map_while(Level::new);
         let rounds = || (0..ROUNDS).filter_map(Round::new);
         let all = levels.flat_map(|level| rounds().map(move |round| LevelRound::new(level, round)));
-        for (level_round, kind) in all.zip(Kind::ALL.iter().cycle()) {
+        for (level_round, kind) in all.zip(kinds.iter().cycle()) {
             if stop.load(Ordering::Relaxed) {
                 return;
             }
@@ -155,13 +165,14 @@ impl KeyLoad {
     /// Both bakers request a signature for the same level and round. Then one message is requested
     /// again, and sometimes also an old one.
     async fn request(&mut self, at: LevelRound, kind: Kind) {
-        let curve = self.key.curve();
+        let key = &self.key.public_key;
+        let curve = key.curve();
         let [mine, theirs] = [0, 1].map(|variant| consensus(curve, kind, CHAIN, at, variant));
         let [first, second, third] = [0; 3].map(|_| self.random.random_range(0..3));
         let [one, other] = &self.bakers;
         let decided = tokio::join!(
-            one.request_until_decided(first, &self.key, &mine),
-            other.request_until_decided(second, &self.key, &theirs)
+            one.request_until_decided(first, key, &mine),
+            other.request_until_decided(second, key, &theirs)
         );
         self.counts.add(decided);
         let again = if self.random.random_bool(0.5) {
@@ -169,11 +180,11 @@ impl KeyLoad {
         } else {
             &theirs
         };
-        one.request_until_decided(third, &self.key, again).await;
+        one.request_until_decided(third, key, again).await;
         if self.random.random_bool(0.1)
             && let Some(old) = self.old.front()
         {
-            other.request_until_decided(first, &self.key, old).await;
+            other.request_until_decided(first, key, old).await;
         }
         self.old.push_back(mine);
         self.old.push_back(theirs);

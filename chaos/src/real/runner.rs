@@ -107,7 +107,11 @@ impl ScenarioRunner {
             Err(error) => (Vec::new(), Err(error)),
         };
         let violations = violations(&lines);
-        let result = result.and(history);
+        let other = self
+            .test_keys
+            .other_signature(&lines)
+            .map_or(Ok(()), |what| Err(ScenarioError::step(what)));
+        let result = result.and(history).and(other);
         let outcome = outcome(scenario, result, &violations, &lines, &logs);
         Checked {
             outcome,

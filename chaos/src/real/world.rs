@@ -92,7 +92,7 @@ impl World {
     /// Writes the key files of a node.
     pub(crate) fn write_key_files(&self, id: u64) -> Result<(), ScenarioError> {
         let directory = self.machine(id)?.process().data_dir().join("keys");
-        self.test_keys.write_keys(&directory)
+        self.test_keys.write_keys(id, &directory)
     }
 
     /// Starts these nodes. Call it on the main thread: they end with that thread.
@@ -171,7 +171,7 @@ impl World {
                 "enroll",
                 &public_key,
                 "--role",
-                "baker",
+                key.role,
                 "--signatures",
                 key.release_word(),
                 "--chain",

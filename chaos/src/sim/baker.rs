@@ -14,6 +14,7 @@ use super::dice::{Dice, RngStream};
 use super::network::Machine;
 use super::plan::{KeyPlan, MAINNET, OTHER_CHAIN, level_round};
 use super::request::{Answer, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::shares;
 use super::world::World;
 
 /// One baker.
@@ -126,6 +127,13 @@ impl Baker {
 
     /// Sends requests that a baker should not send.
     async fn send_bad_requests(&mut self, level: u32) {
+        // Whoever has the machine of the baker must not get the funds.
+        if self.plan.is_shared && self.dice.chance(200) {
+            self.send(self.home, shares::drain(self.key)).await;
+        }
+        if self.plan.bakers == 1 {
+            return;
+        }
         if self.dice.chance(120) {
             // A load balancer repeats a request after it has lost the answer.
             let machine = self.another_machine(self.home);

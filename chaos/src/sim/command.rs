@@ -58,6 +58,19 @@ pub fn run(args: &Args) -> ExitCode {
     }
 }
 
+/// A node stops at one of these when a traitor rewrites its log. The coverage counts that.
+fn hide_assertions_of_openraft() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic
+            .location()
+            .is_some_and(|at| at.file().contains("/openraft-"))
+        {
+            print(panic);
+        }
+    }));
+}
+
 fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
     let range = Range {
         first: args.seed,
@@ -66,6 +79,9 @@ fn simulate(args: &Args) -> Result<bool, Box<dyn std::error::Error>> {
         theme: args.theme,
         threads: args.threads,
     };
+    if args.theme == Some(Theme::Traitor) {
+        hide_assertions_of_openraft();
+    }
     let mut out = io::stdout();
     let mut tally = Tally::start();
     let end = args.seed.checked_add(args.count);

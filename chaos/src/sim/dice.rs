@@ -26,6 +26,8 @@ pub enum RngStream {
     Signer,
     /// What the node itself draws: election timeouts, nonces, keys.
     Product,
+    /// The attacks of a traitor.
+    Traitor,
 }
 
 /// A stream of random numbers.
@@ -106,6 +108,7 @@ impl RngStream {
             Self::Operator => 6,
             Self::Signer => 7,
             Self::Product => 8,
+            Self::Traitor => 9,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use node::request::SignRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -30,6 +31,8 @@ pub struct Environment {
     pub mempool: SimMempool,
     /// The processes of all machines.
     pub boots: Boots,
+    /// The signed requests for shared keys, all of which a traitor knows.
+    pub overheard: Mutex<Vec<SignRequest>>,
     /// The node of each machine that has one.
     nodes: Mutex<BTreeMap<Machine, u64>>,
     signed: Mutex<BTreeMap<String, BTreeSet<String>>>,
@@ -50,6 +53,7 @@ impl Environment {
             network: Network::new(plan.seed, plan.conditions),
             mempool: SimMempool::default(),
             boots: Boots::default(),
+            overheard: Mutex::default(),
             nodes: Mutex::default(),
             signed: Mutex::default(),
             unexplained: Mutex::default(),

@@ -91,6 +91,12 @@ fn stop_replaced_disks(world: &Arc<World>) {
     }
 }
 
+/// Requests the level before that of the bakers until it is signed.
+pub(super) async fn sign_first_level(world: &Arc<World>) {
+    let start = world.plan.keys.first().map_or(0, |key| key.start_level);
+    sign_level(world, &world.machines(), start.saturating_sub(1)).await;
+}
+
 async fn sign_level(world: &Arc<World>, healed: &[Machine], level: u32) {
     let Some(plan) = world.plan.keys.first() else {
         return;

@@ -20,6 +20,7 @@ use super::disk::SimDisk;
 use super::environment::Environment;
 use super::fault_point::ProcessRun;
 use super::network::Machine;
+use super::plan::Theme;
 use super::signer::Hsm;
 
 /// One machine.
@@ -354,6 +355,10 @@ impl Host {
                     .coverage
                     .count("event: removed node stopped");
                 self.set_membership(Membership::Removed);
+            }
+            _ if self.environment.plan.theme == Theme::Traitor => {
+                self.environment.coverage.count("traitor: stopped a node");
+                self.start_later(Duration::from_secs(1));
             }
             _ if self.disk_replaced() => {
                 self.environment

@@ -26,6 +26,11 @@ impl Pair {
         self.secret.public_key()
     }
 
+    /// Returns the secret key.
+    pub const fn secret(&self) -> &SecretKey {
+        &self.secret
+    }
+
     /// Returns whether an HSM signs the same message differently each time.
     #[must_use]
     pub const fn signs_randomly_in_hsm(&self) -> bool {

@@ -14,6 +14,7 @@ use super::host::Crash;
 use super::network::Machine;
 use super::operator::Operator;
 use super::plan::Theme;
+use super::traitor;
 use super::world::World;
 
 /// A fault, or a command of the operator.
@@ -55,7 +56,9 @@ pub async fn run(world: Arc<World>, operator: Operator) {
     match world.plan.theme {
         Theme::Operators => drop(tokio::spawn(run_operator(Operator::second(&world)))),
         Theme::Members => drop(tokio::spawn(Operator::second(&world).change_nodes())),
+        Theme::Traitor => drop(tokio::spawn(traitor::run(Arc::clone(&world)))),
         Theme::Mixed
+        | Theme::Shares
         | Theme::Elections
         | Theme::Restarts
         | Theme::Signers
@@ -157,14 +160,14 @@ impl Nemesis {
 /// Returns the faults of a theme with their weights.
 const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
     match theme {
-        Theme::Mixed => MIXED,
+        Theme::Mixed | Theme::Shares => MIXED,
         Theme::Elections => ELECTIONS,
         Theme::Restarts => RESTARTS,
         Theme::Signers => SIGNERS,
         Theme::Operators => OPERATORS,
         Theme::Disks => DISKS,
         Theme::Snapshots => SNAPSHOTS,
-        Theme::Members => MEMBERS,
+        Theme::Members | Theme::Traitor => MEMBERS,
     }
 }
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use raft_store::state::SignatureMode;
 use serde::{Deserialize, Serialize};
-use tezos::{ChainId, Curve, Level, LevelRound, Round};
+use tezos::{ChainId, Curve, Level, LevelRound, PublicKeyHash, Round};
 
 use super::dice::{Dice, RngStream};
 use super::network::LinkConditions;
+use super::shares;
 
 /// The theme of a schedule.
 #[derive(
@@ -34,6 +35,10 @@ pub enum Theme {
     Snapshots,
     /// Nodes that are replaced during crashes and partitions, and removed ones that come back.
     Members,
+    /// All faults, with keys that no node has. No seed draws this theme.
+    Shares,
+    /// The same keys, and one node that belongs to the test. No seed draws this theme.
+    Traitor,
 }
 
 /// The parameters of a schedule.
@@ -82,6 +87,8 @@ pub struct KeyPlan {
     pub bakers: u64,
     /// Whether the bakers request different messages for the same level and round.
     pub conflicting: bool,
+    /// Whether each node has only a share of it.
+    pub is_shared: bool,
 }
 
 /// The chain of most messages: mainnet.
@@ -109,9 +116,11 @@ impl Plan {
         };
         let gap_ms = match theme {
             Theme::Elections | Theme::Restarts => (50, 700),
-            Theme::Mixed | Theme::Signers | Theme::Operators | Theme::Snapshots => (100, 900),
+            Theme::Mixed | Theme::Signers | Theme::Operators | Theme::Snapshots | Theme::Shares => {
+                (100, 900)
+            }
             Theme::Disks => (200, 600),
-            Theme::Members => (300, 1_500),
+            Theme::Members | Theme::Traitor => (300, 1_500),
         };
         let short = theme == Theme::Snapshots || dice.chance(200);
         let (snapshot_every, snapshot_keep) = if short {
@@ -122,6 +131,8 @@ impl Plan {
         let level_ms = *dice
             .weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)])
             .unwrap_or(&1_000);
+        // BLS takes real time, and a traitor needs few levels.
+        let level_ms = level_ms.max(if theme == Theme::Traitor { 1_000 } else { 0 });
         let keys = keys(&mut dice, theme);
         Self {
             seed,
@@ -135,6 +146,12 @@ impl Plan {
             level: Duration::from_millis(level_ms),
             keys,
         }
+    }
+
+    /// Returns whether each node has only a share of a key.
+    #[must_use]
+    pub fn is_shared(&self, key: PublicKeyHash) -> bool {
+        self.keys.iter().any(|plan| plan.is_shared) && shares::of(key).is_some()
     }
 
     /// Returns the scenario text for the history.
@@ -176,6 +193,8 @@ impl Theme {
             Self::Disks => "disks",
             Self::Snapshots => "snapshots",
             Self::Members => "members",
+            Self::Shares => "shares",
+            Self::Traitor => "traitor",
         }
     }
 }
@@ -195,7 +214,9 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         | Theme::Signers
         | Theme::Operators
         | Theme::Snapshots
-        | Theme::Members => (dice.between(0, 20), dice.between(0, 30)),
+        | Theme::Members
+        | Theme::Shares
+        | Theme::Traitor => (dice.between(0, 20), dice.between(0, 30)),
     };
     LinkConditions {
         delay_us,
@@ -221,6 +242,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
         later: false,
         bakers: 2,
         conflicting: true,
+        is_shared: false,
     };
     let hsm_key = |dice: &mut Dice, set: usize| KeyPlan {
         curve: if dice.chance(200) {
@@ -236,6 +258,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
         later: false,
         bakers: 2,
         conflicting: dice.chance(400),
+        is_shared: false,
     };
     let mut keys = vec![anchor];
     match theme {
@@ -249,6 +272,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
             keys.push(imported(dice, 1));
             keys.push(hsm_key(dice, 2));
         }
+        Theme::Shares | Theme::Traitor => return vec![shared(dice, 0, 1), shared(dice, 1, 2)],
         Theme::Mixed => {
             keys.push(hsm_key(dice, 0));
             keys.push(imported(dice, 1));
@@ -258,6 +282,26 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
         }
     }
     keys
+}
+
+/// Draws a key that no node has. One baker asks once in each round, as octez does. Two ask for different messages.
+fn shared(dice: &mut Dice, set: usize, bakers: u64) -> KeyPlan {
+    let start_level = u32::try_from(dice.between(50, 5_000)).unwrap_or(50);
+    KeyPlan {
+        curve: Curve::Bls12_381,
+        set,
+        signatures: match set > 0 && dice.chance(200) {
+            true => SignatureMode::Recorded,
+            false => SignatureMode::Deterministic,
+        },
+        start_level,
+        first_level: start_level.saturating_sub(2),
+        import: None,
+        later: false,
+        bakers,
+        conflicting: bakers > 1,
+        is_shared: true,
+    }
 }
 
 /// Draws a key in a key file that the operator moves to an HSM.
@@ -273,6 +317,7 @@ fn moved(dice: &mut Dice, set: usize) -> KeyPlan {
         later: false,
         bakers: 2,
         conflicting: dice.chance(500),
+        is_shared: false,
     }
 }
 
@@ -300,5 +345,6 @@ fn imported(dice: &mut Dice, set: usize) -> KeyPlan {
         later: true,
         bakers: 2,
         conflicting: dice.chance(500),
+        is_shared: false,
     }
 }

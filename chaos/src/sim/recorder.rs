@@ -128,6 +128,25 @@ impl AuditSink for HistoryRecorder {
                 key: key_text(key),
                 bytes: hex::encode(bytes),
             }),
+            AuditEvent::Part { key, bytes, .. } => {
+                coverage.count("event: part of a signature");
+                history.write(Event::Part {
+                    node,
+                    key: key_text(key),
+                    bytes: hex::encode(bytes),
+                });
+            }
+            // No simulated signer has made the sum of the parts.
+            AuditEvent::Signed {
+                key,
+                bytes,
+                signature,
+            } if environment.plan.is_shared(key) => history.write(Event::Signed {
+                node,
+                key: key_text(key),
+                bytes: hex::encode(bytes),
+                signature: signature.to_string(),
+            }),
             // The simulated signers and disks record these themselves.
             AuditEvent::Proved { .. }
             | AuditEvent::Signed { .. }

@@ -17,6 +17,7 @@ use super::fault_point::FaultPoint;
 use super::host::Running;
 use super::network::Machine;
 use super::recorder::key_text;
+use super::shares;
 use super::world::World;
 
 /// A signing request.
@@ -68,11 +69,21 @@ pub async fn send(
         key: key_text(signing.key),
         bytes: hex::encode(&signing.bytes),
     });
+    let authentication = world.plan.is_shared(signing.key).then(|| {
+        let signed = shares::signed_request(
+            shares::baker().as_deref(),
+            signing.key,
+            signing.bytes.clone(),
+        );
+        world.overheard.lock().push(signed.clone());
+        signed.authentication
+    });
+    let posted = http_request(signing, authentication.flatten());
     sleep(timing.one_way).await;
     let running = world.host(machine).and_then(|host| host.running());
     let answer = match running.filter(|running| running.process.is_alive()) {
         None => no_response("connection refused"),
-        Some(running) => match timeout(timing.client_timeout, post(&running, signing)).await {
+        Some(running) => match timeout(timing.client_timeout, post(&running, posted)).await {
             Ok(answer) => answer,
             Err(_elapsed) => no_response("timed out"),
         },
@@ -95,13 +106,12 @@ pub async fn send(
 }
 
 /// Drops the request when the client closes the connection or the process ends.
-async fn post(running: &Running, signing: &SigningRequest) -> Answer {
+async fn post(running: &Running, request: Request) -> Answer {
     let is_stopping = *running.drain.stop_signing().borrow();
     let Some(signer) = running.signer.get().filter(|_| !is_stopping) else {
         return no_response("connection refused");
     };
     let service = Arc::clone(signer);
-    let request = http_request(signing);
     let serving = running
         .process
         .tasks()
@@ -116,11 +126,12 @@ async fn post(running: &Running, signing: &SigningRequest) -> Answer {
     read(response).await
 }
 
-fn http_request(signing: &SigningRequest) -> Request {
+fn http_request(signing: &SigningRequest, authentication: Option<String>) -> Request {
     let body = format!("\"{}\"", hex::encode(&signing.bytes));
     let mut request = Request::new(Body::from(body));
     *request.method_mut() = Method::POST;
-    if let Ok(uri) = format!("/keys/{}", signing.key).parse() {
+    let query = authentication.map(|signature| format!("?authentication={signature}"));
+    if let Ok(uri) = format!("/keys/{}{}", signing.key, query.unwrap_or_default()).parse() {
         *request.uri_mut() = uri;
     }
     let json = axum::http::HeaderValue::from_static("application/json");

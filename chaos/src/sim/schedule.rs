@@ -99,10 +99,18 @@ async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
     let world = World::new(plan);
     let operator = create_cluster(&world).await;
     if let Some(operator) = operator {
+        let has_traitor = world.plan.theme == Theme::Traitor;
+        // A traitor may stop the cluster for good, so the cluster must sign before it comes, and need not heal.
+        if has_traitor {
+            healing::sign_first_level(&world).await;
+        }
         start_bakers(&world);
         tokio::spawn(healing::watch_states(Arc::downgrade(&world)));
         nemesis::run(Arc::clone(&world), operator).await;
-        healing::heal(&world).await;
+        match has_traitor {
+            true => world.start_healing(),
+            false => healing::heal(&world).await,
+        }
         if world.plan.theme == Theme::Members {
             recovery::run(&world).await;
         }

@@ -16,9 +16,10 @@ use tokio::time::sleep;
 use super::dice::{Dice, RngStream};
 use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
-use super::keys::Pair;
+use super::keys::{Pair, pair};
 use super::network::Machine;
 use super::recorder::key_text;
+use super::shares;
 
 /// The behavior of a machine's signers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -85,14 +86,21 @@ impl Hsm {
     #[must_use]
     pub fn keyring(self: &Arc<Self>, process: &Arc<ProcessRun>) -> Keyring {
         let pairs: Vec<_> = self.state.lock().keys.values().cloned().collect();
-        Keyring::of(pairs.into_iter().map(|(pair, _)| {
+        let environment = self.environment.upgrade();
+        let plans = environment.iter().flat_map(|it| &it.plan.keys);
+        let shares = plans.filter(|plan| plan.is_shared).filter_map(|plan| {
+            let split = shares::of(pair(plan.curve, plan.set)?.public().hash())?;
+            split.shares.get(&self.machine.0).cloned()
+        });
+        let keyring = Keyring::of(pairs.into_iter().map(|(pair, _)| {
             let token: Arc<dyn Signer> = Arc::new(Token {
                 hsm: Arc::clone(self),
                 process: Arc::clone(process),
                 pair,
             });
             token
-        }))
+        }));
+        keyring.with_shares(shares).with_bakers(shares::bakers())
     }
 
     /// Signs, and writes the signature to the history, even if it is never released.

@@ -56,7 +56,7 @@ impl World {
         let disk = MemoryDisk::new();
         disk.create_node(key.clone(), cluster)?;
         let host = Host::new(&self.environment, machine, None, key, disk);
-        for plan in &self.plan.keys {
+        for plan in self.plan.keys.iter().filter(|plan| !plan.is_shared) {
             let in_hsm = plan.signatures == SignatureMode::Recorded;
             if let Some(pair) = pair(plan.curve, plan.set) {
                 host.hsm.store(&pair, in_hsm);

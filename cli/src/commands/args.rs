@@ -81,7 +81,7 @@ pub(super) fn chain_and_first_level(text: &str) -> Result<(ChainId, Level), Stri
 /// replaces the old list.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct PolicyArgs {
-    /// Role of the key: baker (default), consensus or companion
+    /// Role of the key: baker (default), consensus (default for a shared key) or companion
     #[arg(long, value_parser = variant::<KeyRole>)]
     pub(super) role: Option<KeyRole>,
     /// A chain to sign on, and the first level to sign. Repeat it for each chain, because these replace all
@@ -115,7 +115,7 @@ pub(super) struct PolicyArgs {
     pub(super) authorized_keys_file: Option<Box<[PublicKey]>>,
     /// `recorded`: commit each signature before releasing it (default; required for keys in an
     /// HSM). `deterministic`: skip that; only if every node has the key in a key file or a sealed
-    /// file
+    /// file. That is the default for a shared key
     #[arg(long, alias = "release", value_parser = variant::<SignatureMode>)]
     pub(super) signatures: Option<SignatureMode>,
 }
@@ -158,7 +158,7 @@ pub(super) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
 }
 
 /// Parses an item of a list, or `none` for an empty list.
-fn item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, String> {
+pub(super) fn item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, String> {
     match tezos::typed::trim(text) {
         "none" => Ok(None),
         // octez stores public keys with this prefix.

@@ -13,8 +13,11 @@ mod seal;
 mod secret;
 pub(super) mod secret_input;
 mod secret_text;
+mod share_import;
+mod shares;
 pub(super) mod signer_files;
 mod silence;
+mod split;
 mod token;
 
 use std::path::Path;
@@ -41,16 +44,18 @@ pub(super) enum Command {
     },
     /// Create a secret key on this node
     Generate(secret::Generate),
-    /// Import a secret key from octez-signer, from a file or standard input
+    /// Split a tz4 key into one share for each node, on an offline computer (experimental)
+    Split(split::Split),
+    /// Import a secret key from octez-signer, or the share of this node, from a file or standard input
     Import(secret::Import),
-    /// Store a secret key on disk, encrypted by this node's HSM
+    /// Store a secret key or a share on disk, encrypted by this node's HSM
     Seal(seal::Seal),
     /// Copy a key from one node's HSM to another
     #[command(subcommand)]
     Copy(copy::Copy),
     /// Reload key files and reconnect to HSMs
     Reload,
-    /// Check that every node can sign with every enrolled key
+    /// Check that every node can sign with every enrolled key, and delete old shares that no node needs
     #[command(alias = "compare")]
     Check(Json),
     /// List keys with their policies and high watermarks
@@ -101,6 +106,7 @@ impl Command {
                 invite::show_summary(machine).await
             }),
             Self::Generate(args) => args.run(file),
+            Self::Split(args) => args.run(),
             Self::Import(args) => args.run(file),
             Self::Seal(args) => args.run(file),
             Self::Copy(command) => command.run(file),

@@ -28,9 +28,10 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use node::admin::AdminClient;
 use node::audit::AuditFile;
-use node::config::Config;
+use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::http_server::tls::Certificate;
+use node::keys::share_file;
 use node::{input, keys, run};
 
 use self::guided::{invite, join, setup};
@@ -206,6 +207,11 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
     if let Some(tls) = &config.signer.tls {
         let (_, ending) = Certificate::open(tls)?.ending();
         ending.iter().for_each(|text| output::note(text));
+    }
+    let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
+    let mut shares = dirs.flat_map(share_file::read_all).flatten();
+    if config.signer.bakers.is_empty() && shares.next().is_some() {
+        return Err(ExitError::new(Exit::Config, keys::NO_BAKERS));
     }
     if let Some(path) = &config.audit_file {
         AuditFile::check(path)?;

@@ -182,12 +182,14 @@ mod tests {
             public_key_hash: declared.public_key.hash(),
             public_key: declared.public_key.clone(),
             loaded: false,
+            shared: None,
             active_chains: [].into(),
             enrolled: Some(enrolled),
         };
         KeyReports {
             applied: 1,
             keys: vec![key],
+            bakers: Vec::new(),
         }
     }
 
@@ -206,6 +208,7 @@ mod tests {
         let none = KeyReports {
             applied: 0,
             keys: Vec::new(),
+            bakers: Vec::new(),
         };
         let steps = plan(&none, &wanted);
         let [

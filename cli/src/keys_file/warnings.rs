@@ -18,6 +18,7 @@ pub fn of<'a>(
             missing_companions(&enabled),
             other_authorized_keys(&enabled),
             half_ballots(&enabled),
+            shared_keys(now, &enabled),
             dropped_chains(now, state),
         ]
         .concat()
@@ -97,6 +98,31 @@ fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
     let advice = "it needs both `--operation ballot` and `--ballot yay,nay,pass`";
     half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash()))
         .collect()
+}
+
+/// A share signs only consensus messages, and only for the keys in `bakers`.
+fn shared_keys(now: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for key in keys
+        .iter()
+        .filter(|key| now.is_shared(key.public_key.hash()))
+    {
+        let (hash, policy) = (key.public_key.hash(), &key.policy);
+        if policy.role == KeyRole::Baker || !policy.operations.is_empty() {
+            warnings.push(format!(
+                "{hash} is shared, so it never signs an operation. Use it as a consensus or companion key, with \
+                 `--operation none`"
+            ));
+        }
+        let authorized = &policy.authorized_keys;
+        if authorized.is_empty() || authorized.iter().any(|one| !now.bakers.contains(one)) {
+            warnings.push(format!(
+                "{hash} is shared, so it signs only for the keys of `bakers` in node.toml. Make these its authorized \
+                 keys, with `--authorized-key`"
+            ));
+        }
+    }
+    warnings
 }
 
 fn dropped_chains(now: &KeyReports, state: &State) -> Vec<String> {

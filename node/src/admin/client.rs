@@ -1,5 +1,6 @@
 //! The client of the admin socket.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use super::types::{
     AddressRequest, BootstrapResponse, ErrorBody, KeyReports, ReloadResponse, Status,
 };
 use super::watermarks::WatermarkExport;
-use crate::cluster::{MemberSpec, OutstandingGrants};
+use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use crate::exit::ExitError;
 use crate::http_client;
 use crate::invitation::Invitation;
@@ -105,6 +106,15 @@ impl AdminClient {
         keys: &[PublicKeyHash],
     ) -> Result<Vec<NodeKeyStatus>, ExitError> {
         self.post("/keys/status", keys).await
+    }
+
+    /// Returns the shares of each node, or why it does not say. With `delete_old`, each node first deletes the shares
+    /// that no node needs any longer.
+    pub async fn shares(
+        &self,
+        delete_old: bool,
+    ) -> Result<BTreeMap<u64, Result<NodeShares, String>>, ExitError> {
+        self.post("/keys/shares", &delete_old).await
     }
 
     /// Returns the proof of possession of a BLS key.

@@ -161,6 +161,7 @@ impl Admin {
             octez_node: octez_node.map(|node| node.setting()),
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
+            has_shares: !self.keyring.holdings().is_empty(),
         })
     }
 

@@ -127,11 +127,13 @@ pub(super) fn keys(admin: &Admin) -> KeyReports {
             public_key_hash,
             public_key,
             loaded: loaded.contains_key(&public_key_hash),
+            shared: admin.keyring.holding(&public_key_hash),
             enrolled: enrolled.map(KeyPolicyReport::of),
         }
     });
     KeyReports {
         keys: reports.collect(),
+        bakers: admin.keyring.bakers().to_vec(),
         applied: state.map_or(0, |state| state.applied().map_or(0, |id| id.index)),
     }
 }
@@ -211,17 +213,18 @@ fn enabled_keys(admin: &Admin) -> Vec<PublicKeyHash> {
 
 /// Returns how many voters may fail while the others keep signing with every key.
 fn may_fail(admin: &Admin, view: &View) -> Option<usize> {
-    let own = admin.cluster.capabilities().can_sign;
-    let own = enabled_keys(admin)
-        .into_iter()
-        .map(|key| (key, own.get(&key) == Some(&true)));
-    view.may_fail(&own.collect(), &admin.times)
+    let mut own = admin.cluster.capabilities();
+    let keys = enabled_keys(admin).into_iter();
+    own.can_sign = keys
+        .map(|key| (key, own.can_sign.get(&key) == Some(&true)))
+        .collect();
+    view.may_fail(&own, &admin.times)
 }
 
 /// Returns whether this node has just started, and not all others have accepted it yet.
 fn is_connecting(admin: &Admin, view: &View) -> bool {
     let is_new = admin.metrics.uptime() < admin.times.hello_interval.saturating_mul(20);
-    let own = admin.cluster.capabilities().can_sign;
+    let own = admin.cluster.capabilities();
     let responding = view.responding(&own, &admin.times).len();
     let knows_all = view.leader.is_some() && responding == view.voters.len();
     let mut peers = view.peers.iter().filter(|(id, _)| view.voters.contains(id));
@@ -233,9 +236,9 @@ fn is_connecting(admin: &Admin, view: &View) -> bool {
 
 /// Returns whether a node has not reported yet if it can sign with a key that was just enabled.
 fn is_reporting(admin: &Admin, view: &View) -> bool {
-    let (keys, own) = (enabled_keys(admin), admin.cluster.capabilities().can_sign);
-    let mut nodes = view.responding(&own, &admin.times).into_iter();
-    nodes.any(|reported| keys.iter().any(|key| !reported.contains_key(key)))
+    let (keys, own) = (enabled_keys(admin), admin.cluster.capabilities());
+    let mut nodes = view.responding(&own, &admin.times).into_values();
+    nodes.any(|node| keys.iter().any(|key| !node.can_sign.contains_key(key)))
 }
 
 /// Returns the addresses of the members that a new cluster waits for.

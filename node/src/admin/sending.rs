@@ -69,6 +69,10 @@ impl Admin {
         if statuses.iter().all(|status| status.error.is_none()) {
             return Ok(Ok(()));
         }
+        // Also if this node still has the whole key: it must not reach one more machine.
+        if self.keyring.holding(&key).is_some() {
+            return Ok(Err("it is a shared key, and no share is ever sent; `quorate key check` says what to do".to_owned()));
+        }
         let step = match Source::find(&self.config, key).await {
             Ok(source) => match self.cluster.deliver(to.id, key, source.offer()).await? {
                 Ok(ready) => source.encrypt(ready).await,

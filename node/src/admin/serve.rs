@@ -1,5 +1,6 @@
 //! The server of the admin socket.
 
+use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -27,7 +28,7 @@ use super::key_status::NodeKeyStatus;
 use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse, Status};
 use super::watermarks::WatermarkExport;
 use super::{Admin, key_status, report};
-use crate::cluster::{MemberSpec, OutstandingGrants, after};
+use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
 use crate::invitation::Invitation;
 use crate::reply::{Known, Reply};
 use crate::request::SignerRequest;
@@ -67,6 +68,7 @@ pub async fn serve(
         .route("/watermarks", get(watermarks))
         .route("/keys/reload", post(reload))
         .route("/keys/status", post(key_statuses))
+        .route("/keys/shares", post(shares))
         .route("/keys/prove", post(prove))
         .route("/keys/send", post(send_keys))
         .route("/invitation", get(invitation).post(replace_invitation))
@@ -252,6 +254,17 @@ async fn key_statuses(
     Json(keys): Json<Vec<PublicKeyHash>>,
 ) -> Json<Vec<NodeKeyStatus>> {
     Json(key_status::query_all_nodes(&admin, &keys).await)
+}
+
+async fn shares(
+    State(admin): State<Arc<Admin>>,
+    Json(delete_old): Json<bool>,
+) -> Json<BTreeMap<u64, Result<NodeShares, String>>> {
+    let cluster = &admin.cluster;
+    let own = cluster.own_shares(&admin.keyring, delete_old);
+    let (own, mut all) = tokio::join!(own, cluster.shares_of_peers(delete_old));
+    all.extend(cluster.view().borrow().me.map(|me| (me, Ok(own))));
+    Json(all)
 }
 
 async fn send_keys(

@@ -13,6 +13,7 @@ use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, 
 use super::advice::duration;
 use super::{KeyToday, Signing};
 use crate::cluster::OldNode;
+use crate::keys::share::Holding;
 use crate::metrics::Unsigned;
 
 /// `POST /cluster/address`: use this address of a node until the node reports another one.
@@ -43,6 +44,9 @@ pub struct KeyReports {
     pub applied: u64,
     /// The keys, by hash.
     pub keys: Vec<KeyReport>,
+    /// The keys whose requests this node signs with its shares.
+    #[serde(default)]
+    pub bakers: Vec<PublicKey>,
 }
 
 /// One key.
@@ -52,8 +56,11 @@ pub struct KeyReport {
     pub public_key_hash: PublicKeyHash,
     /// The public key.
     pub public_key: PublicKey,
-    /// Whether this node has the secret key.
+    /// Whether this node has the secret key, or a share of it.
     pub loaded: bool,
+    /// What this node has of the key, if that includes a share.
+    #[serde(default)]
+    pub shared: Option<Holding>,
     /// The chains on which it has signed in the last hour.
     #[serde(default)]
     pub active_chains: BTreeSet<ChainId>,
@@ -263,6 +270,13 @@ impl KeyReports {
         let mut reports = self.keys.iter();
         let report = reports.find(|report| report.public_key_hash == key)?;
         report.enrolled.as_ref()
+    }
+
+    /// Returns whether this node has a share of a key.
+    #[must_use]
+    pub fn is_shared(&self, key: PublicKeyHash) -> bool {
+        let mut reports = self.keys.iter();
+        reports.any(|report| report.public_key_hash == key && report.shared.is_some())
     }
 }
 

@@ -3,14 +3,22 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use raft_store::codec;
 use raft_store::hello::{DiskHealth, Hello, Power};
 use tezos::PublicKeyHash;
+
+use crate::keys::share::Holdings;
+
+/// The tag of [`Capabilities::shares`] in a hello.
+pub(super) const SHARES_TAG: u8 = 3;
 
 /// What a node can do now.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Capabilities {
     /// Whether it can sign with each enrolled key.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
+    /// The shares that it may use for these keys.
+    pub shares: Holdings,
     /// Whether it is shutting down.
     pub draining: bool,
     /// The state of its disk.
@@ -41,11 +49,26 @@ impl Capabilities {
     pub fn of(hello: &Hello) -> Self {
         Self {
             can_sign: hello.can_sign.clone(),
+            shares: Self::shares_in(hello),
             draining: hello.draining,
             disk: hello.disk,
             power: hello.power,
             reached_by: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn shares_in(hello: &Hello) -> Holdings {
+        let shares = hello.more.get(&SHARES_TAG);
+        shares
+            .and_then(|bytes| codec::decode(bytes).ok())
+            .unwrap_or_default()
+    }
+
+    /// Returns whether the node can sign with a key alone.
+    #[must_use]
+    pub fn has_whole_key(&self, key: &PublicKeyHash) -> bool {
+        let is_whole = self.shares.get(key).is_none_or(|it| it.has_whole_key);
+        is_whole && self.can_sign.get(key) == Some(&true)
     }
 
     /// Returns the criteria that this node meets.

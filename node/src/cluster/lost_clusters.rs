@@ -139,9 +139,10 @@ impl Cluster {
         let Some(signer) = self.key_holder().filter(|_| leads) else {
             return;
         };
-        let can_sign = self.capabilities().can_sign;
-        let keys = can_sign.into_iter().filter(|(_, can_sign)| *can_sign);
-        let keys = keys.map(|(key, _)| key).take(ORDERS_MAX);
+        // A share signs only what the baker asks for.
+        let own = self.capabilities();
+        let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key));
+        let keys = keys.copied().take(ORDERS_MAX);
         let mut orders = Orders::new();
         for key in keys.filter(|key| !known.orders.contains_key(key)) {
             let request = SignerRequest::Stop(StopRequest { key, cluster: id });

@@ -20,6 +20,7 @@ use raft_store::state::NodeStatus;
 use raft_store::state_machine::{Raft, StateReader};
 use tokio::time::Instant;
 
+use super::capabilities::SHARES_TAG;
 use super::view::View;
 use super::{Inner, peer_timeout, state_check};
 use crate::exit::{Exit, ExitError};
@@ -126,6 +127,9 @@ impl Inner {
         let mut more = self.more.lock().clone();
         let trusted = codec::encode(&self.peers.trusted_boots());
         more.extend(trusted.map(|trusted| (TRUSTED_TAG, trusted)));
+        if !capabilities.shares.is_empty() {
+            more.extend(codec::encode(&capabilities.shares).map(|shares| (SHARES_TAG, shares)));
+        }
         let hello = Hello {
             cluster: raft_node.binding.cluster_id,
             fingerprint: self.data_dir.fingerprint(),

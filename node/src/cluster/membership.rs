@@ -17,7 +17,8 @@ use raft_store::types::{LogId, Membership, Types};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::member::RaftNode;
-use super::{Cluster, peer_timeout};
+use super::shares::spare;
+use super::{Capabilities, Cluster, peer_timeout};
 use crate::peers::peer_table::PeerState;
 
 /// A change of the membership.
@@ -226,16 +227,16 @@ fn check_ready(
         let peer = view.peers.get(id)?;
         hello(id).filter(|_| peer.age().is_some_and(|age| age < silent))
     };
-    let own = cluster.capabilities().can_sign;
-    for key in own.keys() {
-        let can_sign = |id: &u64| match *id == metrics.id {
-            true => own.get(key) == Some(&true),
-            false => alive(id).is_some_and(|hello| hello.can_sign.get(key) == Some(&true)),
-        };
-        let only = membership.voter_ids().find(can_sign);
-        if let Some(only) = only.filter(|_| !voters.iter().any(can_sign)) {
-            return Err(format!("only node {only} has the secret key of {key}"));
-        }
+    let own = cluster.capabilities();
+    let node = |id: u64| match id == metrics.id {
+        true => Some((id, own.clone())),
+        false => Some((id, Capabilities::of(alive(&id)?))),
+    };
+    let now = membership.voter_ids().filter_map(node).collect();
+    let then = voters.iter().copied().filter_map(node).collect();
+    let is_lost = |key: &&_| spare(key, &now).is_some() && spare(key, &then).is_none();
+    if let Some(key) = own.can_sign.keys().find(is_lost) {
+        return Err(format!("the nodes that stay cannot sign with {key}"));
     }
     Ok(())
 }

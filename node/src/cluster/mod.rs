@@ -14,6 +14,7 @@ mod peer_server;
 mod peer_watch;
 mod raft_config;
 mod requests;
+mod shares;
 mod start;
 mod state_check;
 pub mod view;
@@ -51,6 +52,7 @@ use self::member::RaftNode;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
 pub use self::requests::{Forwarded, KeyHolder};
 pub(crate) use self::requests::{KeyReceiver, after};
+pub use self::shares::NodeShares;
 pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
 pub use self::view::View;
@@ -183,6 +185,12 @@ impl Cluster {
     /// Sets the part of this node that stores the keys which other nodes send.
     pub(crate) fn set_key_receiver(&self, receiver: Weak<dyn KeyReceiver>) {
         self.0.key_receiver.set(receiver).ok();
+    }
+
+    /// Lets the followers apply a committed entry immediately, because they will be asked about it.
+    pub(crate) fn announce(&self, index: u64) {
+        let urgent = &self.0.clients.urgent;
+        urgent.send_modify(|last| *last = index.max(*last));
     }
 
     /// Adds something to all later hellos. Versions that do not know its tag ignore it.

@@ -14,12 +14,12 @@ use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::member::RaftNode;
-use super::{Cluster, Inner, View};
+use super::{Cluster, Inner, NodeShares, View};
 use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
 use crate::reply::Reply;
-use crate::request::SignerRequest;
+use crate::request::{PartRequest, Parts, SignerRequest};
 
 /// The maximum time that a node may spend on a request of another one.
 const REMAINING_MAX: Duration = Duration::from_secs(60);
@@ -46,6 +46,10 @@ enum ForwardedAction {
     Confirm,
     /// Take a step to receive a secret key: `Result<Receipt, String>`.
     Receive(PublicKeyHash, Delivery),
+    /// Make this node's parts of a signature: `Result<Parts, String>`.
+    Parts(PartRequest),
+    /// Report this node's shares: [`NodeShares`].
+    Shares { delete_old: bool },
 }
 
 /// The origin of a forwarded request, and the time that is left for it.
@@ -68,6 +72,17 @@ pub trait KeyHolder: Send + Sync {
 
     /// Returns whether this node can sign with these keys.
     fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus>;
+
+    /// Makes this node's parts of a signature for the node `from`, or says why not.
+    fn parts(
+        self: Arc<Self>,
+        from: u64,
+        request: PartRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Parts, String>>;
+
+    /// Returns the shares of this node. With `delete_old`, it first deletes those that no node needs any longer.
+    fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares>;
 }
 
 /// The part of a node that stores the keys which other nodes send.
@@ -104,6 +119,31 @@ impl Cluster {
         remaining: Duration,
     ) -> Result<Reply, CallError> {
         self.call(to, ForwardedAction::Sign(request.clone()), remaining)
+            .await
+    }
+
+    /// Asks node `to` for its parts of a signature.
+    ///
+    /// # Errors
+    /// Returns why there are none.
+    pub async fn parts(
+        &self,
+        to: u64,
+        request: PartRequest,
+        remaining: Duration,
+    ) -> Result<Parts, String> {
+        let parts = self.call(to, ForwardedAction::Parts(request), remaining);
+        parts.await.unwrap_or_else(|error| Err(error.to_string()))
+    }
+
+    /// Asks node `to` for its shares.
+    pub(super) async fn shares(
+        &self,
+        to: u64,
+        delete_old: bool,
+        remaining: Duration,
+    ) -> Result<NodeShares, CallError> {
+        self.call(to, ForwardedAction::Shares { delete_old }, remaining)
             .await
     }
 
@@ -249,6 +289,12 @@ impl Inner {
                 codec::encode(&keys()?.sign(request, forwarded).await)
             }
             ForwardedAction::KeyStatus(hashes) => codec::encode(&keys()?.key_status(&hashes)),
+            ForwardedAction::Parts(request) => {
+                codec::encode(&keys()?.parts(from, request, deadline).await)
+            }
+            ForwardedAction::Shares { delete_old } => {
+                codec::encode(&keys()?.shares(delete_old).await)
+            }
             ForwardedAction::Propose(command) => {
                 codec::encode(&replica.propose(command, deadline).await)
             }

@@ -57,6 +57,7 @@ impl Cluster {
             boot: data_dir.boot(),
             peers: peers.clone(),
             rpc_timeout: times.rpc_timeout,
+            urgent: watch::Sender::default(),
         };
         let pins = PinSet::new(pins::Pins::new());
         let inner = Arc::new(Inner {

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use raft_store::member::Member;
 use raft_store::state::{NodeRecord, NodeStatus};
-use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
-use super::{Capabilities, StateCheck, peer_timeout};
+use super::{Capabilities, StateCheck, peer_timeout, shares};
 use crate::config::Times;
 use crate::peers::peer_table::PeerState;
 
@@ -82,10 +81,10 @@ impl View {
     }
 
     /// Returns how many voters may fail while the others keep signing: a majority must respond and trust each
-    /// other, and one of them must have each key. `own` says which keys this node can sign with. Returns `None`
+    /// other, and they must have each key, or enough shares of it. `own` is what this node can do. Returns `None`
     /// if this node reaches no majority.
     #[must_use]
-    pub fn may_fail(&self, own: &CanSign, times: &Times) -> Option<usize> {
+    pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
         let responding = self.responding(own, times);
         let majority = self.majority()?;
         let spare = responding.len().checked_sub(majority)?;
@@ -93,22 +92,22 @@ impl View {
         let trusting = |id: &u64| self.trusted_by(*id).intersection(&ids).count();
         let fewest = ids.iter().map(trusting).min().unwrap_or_default();
         let spare = spare.min(fewest.saturating_sub(majority));
-        let signers = own.keys().map(|key| {
-            let signers = responding
-                .iter()
-                .filter(|keys| keys.get(key) == Some(&true));
-            signers.count().saturating_sub(1)
-        });
-        Some(signers.min().map_or(spare, |signers| signers.min(spare)))
+        let keys = own.can_sign.keys();
+        let for_keys = keys.map(|key| shares::spare(key, &responding).unwrap_or_default());
+        Some(for_keys.fold(spare, usize::min))
     }
 
-    /// Returns what each responding voter can sign with. `own` is that of this node.
-    pub(crate) fn responding<'a>(&'a self, own: &'a CanSign, times: &Times) -> Vec<&'a CanSign> {
-        let can_sign = |id| match self.me == Some(id) {
-            true => Some(own),
-            false => Some(&self.peers.get(&id)?.trusted_hello()?.can_sign),
+    /// Returns what each responding voter can do. `own` is that of this node.
+    pub(crate) fn responding(
+        &self,
+        own: &Capabilities,
+        times: &Times,
+    ) -> BTreeMap<u64, Capabilities> {
+        let node = |id| match self.me == Some(id) {
+            true => Some((id, own.clone())),
+            false => Some((id, Capabilities::of(self.peers.get(&id)?.trusted_hello()?))),
         };
-        self.responding_voters(times).filter_map(can_sign).collect()
+        self.responding_voters(times).filter_map(node).collect()
     }
 
     fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
@@ -202,9 +201,6 @@ impl View {
     }
 }
 
-/// Whether a node can sign with each key, as far as it has reported that.
-pub type CanSign = BTreeMap<PublicKeyHash, bool>;
-
 /// Returns whether a peer has sent a hello a moment ago.
 pub(crate) fn responds(peer: &PeerState, times: &Times) -> bool {
     let limit = times.hello_interval.saturating_mul(4);
@@ -216,6 +212,7 @@ mod tests {
     use raft_store::codec;
     use raft_store::data_dir::PeerRecords;
     use raft_store::hello::Boot;
+    use tezos::PublicKeyHash;
 
     use super::*;
     use crate::peers::candidate_filter::tests::{hello, id};
@@ -264,7 +261,10 @@ mod tests {
                 election_max: Duration::from_secs(600),
                 ..Times::default()
             };
-            assert_eq!(view.may_fail(&CanSign::new(), &times), Some(may_fail));
+            assert_eq!(
+                view.may_fail(&Capabilities::default(), &times),
+                Some(may_fail)
+            );
             assert_eq!(view.successors(&times, true).len(), after_stop);
             assert_eq!(view.successors(&times, false).len(), 2);
         }
@@ -300,7 +300,13 @@ mod tests {
             ..View::default()
         };
         let times = Times::default();
-        let may_fail = |view: &View, has_key| view.may_fail(&[(key(), has_key)].into(), &times);
+        let may_fail = |view: &View, has_key| {
+            let own = Capabilities {
+                can_sign: [(key(), has_key)].into(),
+                ..Capabilities::default()
+            };
+            view.may_fail(&own, &times)
+        };
         assert_eq!(may_fail(&view, false), Some(1));
         let long_ago = Instant::now().checked_sub(Duration::from_secs(10));
         view.peers.get_mut(&3).unwrap().hello_at = long_ago;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
+use tezos::PublicKey;
 
 use super::address;
 use super::checker::{Checker, number};
@@ -28,6 +29,8 @@ pub struct SignerApi {
     pub allow_list_known_keys: bool,
     /// Whether to serve `GET /bls_prove_possession/<pkh>`. Default false.
     pub allow_to_prove_possession: bool,
+    /// The keys whose requests this node signs with its shares of keys. Default: none.
+    pub bakers: Vec<PublicKey>,
     /// Limits for clients.
     pub limits: Limits,
 }
@@ -106,6 +109,7 @@ impl Default for SignerApi {
             allow_plain_http: PlainHttp::Loopback,
             allow_list_known_keys: false,
             allow_to_prove_possession: false,
+            bakers: Vec::new(),
             limits: Limits::default(),
         }
     }

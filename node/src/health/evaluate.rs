@@ -133,13 +133,12 @@ impl HealthEvaluator {
             .collect();
         // The time of grace counts for readiness only.
         let leads = role == NodeRole::Leader && failed.is_empty();
-        let own = &facts.capabilities.can_sign;
         Health {
             role,
             leader,
             failed,
             leads,
-            may_fail: facts.view.may_fail(own, &self.times),
+            may_fail: facts.view.may_fail(&facts.capabilities, &self.times),
         }
     }
 }

@@ -46,21 +46,7 @@ impl FileSigner {
 
     /// Opens a key file, which must be named after its key.
     pub(super) fn open(path: &Path, password: &Password) -> Result<Self, ExitError> {
-        let decrypted = password.open(&read(path)?);
-        let secret = decrypted.map_err(|error| match error {
-            DecryptError::Password(curve) => {
-                let unseen = password.unseen();
-                let unseen = unseen.map_or_else(String::new, |what| format!(". It has {what}"));
-                let what = format!(
-                    "the password does not open {} (a {curve} key); correct it, or restore the file from a \
-                     backup{unseen}",
-                    path.display()
-                );
-                ExitError::new(Exit::Password, what)
-            }
-            DecryptError::NotAKey(_) => damaged(path, &error.to_string()),
-        })?;
-        let signer = Self::new(secret);
+        let signer = Self::new(decrypt(path, &read(path)?, password)?);
         check_name(path, &signer.public_key().hash())?;
         Ok(signer)
     }
@@ -113,6 +99,27 @@ impl Signer for FileSigner {
     fn public_key(&self) -> &PublicKey {
         self.secret.public_key()
     }
+}
+
+/// Decrypts the secret in the file at `path`.
+pub(super) fn decrypt(
+    path: &Path,
+    encrypted: &EncryptedSecretKey,
+    password: &Password,
+) -> Result<SecretKey, ExitError> {
+    password.open(encrypted).map_err(|error| match error {
+        DecryptError::Password(curve) => {
+            let unseen = password.unseen();
+            let unseen = unseen.map_or_else(String::new, |what| format!(". It has {what}"));
+            let what = format!(
+                "the password does not open {} (a {curve} key); correct it, or restore the file from a \
+                 backup{unseen}",
+                path.display()
+            );
+            ExitError::new(Exit::Password, what)
+        }
+        DecryptError::NotAKey(_) => damaged(path, &error.to_string()),
+    })
 }
 
 /// Returns the error for a proof of possession with a key that is not on BLS12-381.
@@ -195,7 +202,7 @@ static LOCK_WARNING: Once = Once::new();
 
 /// Keeps a secret key out of the swap space (`mlock`). If the kernel does not allow that, the key
 /// is used anyway, with a warning.
-fn lock_memory(secret: &SecretKey) {
+pub(super) fn lock_memory(secret: &SecretKey) {
     let (start, length) = secret.memory();
     // The pages stay locked until the process ends, because two secrets may share one.
     if let Err(error) = region::lock(start, length).map(ManuallyDrop::new) {

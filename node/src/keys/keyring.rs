@@ -1,5 +1,7 @@
 //! All secret keys of this node.
 
+mod shares;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
@@ -15,10 +17,14 @@ use super::error::join;
 use super::file::{self, FileSigner};
 use super::pin::PinSource;
 use super::sealed_store::SealedKeys;
+use super::share::{self, Shares};
 use super::token::{TokenKeys, token_config};
-use super::{KeyStatus, Keystore, KeystoreProblems, SignError, Signer, Signers, sealed};
+use super::{
+    KeyStatus, Keystore, KeystoreProblems, SignError, Signer, Signers, sealed, share_file,
+};
 use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
 use crate::exit::{Exit, ExitError};
+pub use shares::NO_BAKERS;
 
 /// All secret keys of this node.
 #[derive(Default)]
@@ -26,6 +32,12 @@ pub struct Keyring {
     config: Vec<KeystoreConfig>,
     /// The keys from key files.
     files: RwLock<Signers>,
+    /// The shares beside them.
+    shares: RwLock<Shares>,
+    /// `bakers` of this node's configuration.
+    bakers: Vec<PublicKey>,
+    /// The id of this node, once it is in a cluster.
+    node: OnceLock<u64>,
     /// The other keystores. Empty until [`Self::start`].
     stores: OnceLock<Vec<Box<dyn Keystore>>>,
     changes: watch::Sender<()>,
@@ -53,10 +65,11 @@ impl Keyring {
 
     /// Does what [`Self::load`] does, but also returns the keyring if some files cannot be opened.
     pub fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
-        let (signers, opened) = open_files(config);
+        let (signers, shares, opened) = open_files(config);
         let keyring = Self {
             config: config.to_vec(),
             files: RwLock::new(signers),
+            shares: RwLock::new(shares),
             ..Self::default()
         };
         (keyring, opened)
@@ -111,8 +124,10 @@ impl Keyring {
         timeout: Duration,
     ) -> Result<KeystoreProblems, ExitError> {
         if !self.config.is_empty() {
-            let (files, opened) = open_files(&self.config);
+            let (files, shares, opened) = open_files(&self.config);
             opened?;
+            // First, so that a key whose file has given way to a share is never missing.
+            *self.shares.write() = shares;
             *self.files.write() = files;
         }
         // All before the first refresh: if two keystores share a token, the second must not try the
@@ -138,6 +153,7 @@ impl Keyring {
             }
         }
         self.changes.send_replace(());
+        problems.warnings.extend(self.share_problems());
         Ok(problems)
     }
 
@@ -146,11 +162,17 @@ impl Keyring {
     pub fn status(&self, keys: &[PublicKeyHash], state: Option<&State>) -> Vec<KeyStatus> {
         let status = |key: &PublicKeyHash| {
             let found = self.find(key);
-            let deterministic = found.as_ref().ok().map(|signer| signer.deterministic());
-            let error = match state.and_then(|state| state.keys.get(key)) {
-                Some(enrolled) => self.signer(key, enrolled.policy.signatures).err(),
+            let mut deterministic = found.as_ref().ok().map(|signer| signer.deterministic());
+            let policy = state.and_then(|state| Some(&state.keys.get(key)?.policy));
+            let mut error = match policy {
+                Some(policy) => self.signer(key, policy.signatures).err(),
                 None => found.err(),
             };
+            // Also beside the whole key, so that the share is known to work before that is deleted.
+            if self.holding(key).is_some() {
+                deterministic = deterministic.or(Some(true));
+                error = self.check_shared(key, policy).err();
+            }
             KeyStatus {
                 key: *key,
                 deterministic,
@@ -206,20 +228,27 @@ impl Keyring {
         }
     }
 
-    /// Returns the public keys that this node can sign with now.
+    /// Returns the public keys that this node can sign with now, alone or with other nodes.
     pub fn public_keys(&self) -> Vec<PublicKey> {
         let files = self.files.read();
         let files = files.values().map(|signer| signer.public_key().clone());
+        let shares = self.shares.read();
+        let shared = shares.values().flatten();
+        let shared = shared.map(|share| share.sharing().public_key().clone());
         let others = self.stores().iter().flat_map(|store| store.public_keys());
-        let keys = files.chain(others).map(|key| (key.hash(), key));
+        let keys = files
+            .chain(shared)
+            .chain(others)
+            .map(|key| (key.hash(), key));
         let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();
         unique.into_values().collect()
     }
 
-    /// Returns why HSMs cannot be used now.
+    /// Returns why HSMs cannot be used now, and what is left to do about shares.
     pub fn errors(&self) -> Vec<String> {
         let stores = self.stores().iter();
-        stores.flat_map(|store| store.problems().errors).collect()
+        let errors = stores.flat_map(|store| store.problems().errors);
+        errors.chain(self.share_problems()).collect()
     }
 
     fn stores(&self) -> &[Box<dyn Keystore>] {
@@ -228,12 +257,13 @@ impl Keyring {
 }
 
 /// Opens all key files, and checks the configuration of the other keystores.
-fn open_files(config: &[KeystoreConfig]) -> (Signers, Result<(), ExitError>) {
-    let mut signers = Signers::new();
+fn open_files(config: &[KeystoreConfig]) -> (Signers, Shares, Result<(), ExitError>) {
+    let (mut signers, mut shares) = (Signers::new(), Shares::new());
     let mut errors = Vec::new();
     for keystore in config {
         let opened = match keystore {
-            KeystoreConfig::File { dir, password } => open_dir(dir, password, &mut signers),
+            KeystoreConfig::File { dir, password } => open_dir(dir, password, &mut signers)
+                .and_then(|()| open_shares(dir, password, &mut shares)),
             KeystoreConfig::Pkcs11(token) => check_token(token),
             KeystoreConfig::Sealed { dir, token, .. } => {
                 errors.extend(sealed::list(dir).err());
@@ -242,7 +272,7 @@ fn open_files(config: &[KeystoreConfig]) -> (Signers, Result<(), ExitError>) {
         };
         errors.extend(opened.err());
     }
-    (signers, join(&errors))
+    (signers, shares, join(&errors))
 }
 
 fn open_dir(dir: &Path, password: &PasswordSource, signers: &mut Signers) -> Result<(), ExitError> {
@@ -267,6 +297,17 @@ fn open_dir(dir: &Path, password: &PasswordSource, signers: &mut Signers) -> Res
         }
     }
     join(&errors)
+}
+
+fn open_shares(
+    dir: &Path,
+    password: &PasswordSource,
+    shares: &mut Shares,
+) -> Result<(), ExitError> {
+    for (path, file) in share_file::read_all(dir)? {
+        share::add(shares, Arc::new(file.decrypt(&path, &password.read()?)?));
+    }
+    Ok(())
 }
 
 /// Checks what no later attempt can repair: the path of the module, and the source of the PIN.

@@ -1,6 +1,7 @@
 //! The secret keys of this node.
 //!
-//! A [`Signer`] signs only the message that a grant or a permit owns. A [`Keystore`] has signers.
+//! A [`Signer`] signs only the message that a grant or a permit owns. A [`Keystore`] has signers, and
+//! perhaps shares of keys that no node has.
 //!
 //! `docs/dev/architecture.md` says how to add a kind of keystore.
 //!
@@ -17,6 +18,8 @@ pub mod password;
 pub mod pin;
 pub mod sealed;
 mod sealed_store;
+pub mod share;
+pub mod share_file;
 pub mod token;
 
 #[cfg(test)]
@@ -32,7 +35,8 @@ use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash};
 
 pub use error::SignError;
-pub use keyring::Keyring;
+pub use keyring::{Keyring, NO_BAKERS};
+use share::Share;
 
 /// A secret key.
 pub trait Signer: Send + Sync {
@@ -62,7 +66,12 @@ pub trait Keystore: Send + Sync {
     /// Returns what [`Self::problems`] does.
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems>;
 
-    /// Returns the keys that can sign now.
+    /// Returns the shares of a key, the newest last.
+    fn shares(&self, _key: &PublicKeyHash) -> Vec<Arc<Share>> {
+        Vec::new()
+    }
+
+    /// Returns the keys that can sign now, alone or with other nodes.
     fn public_keys(&self) -> Vec<PublicKey>;
 
     /// Returns which keys cannot sign, and why.

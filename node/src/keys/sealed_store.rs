@@ -14,6 +14,8 @@ use tokio::time::timeout;
 
 use super::file::FileSigner;
 use super::sealed::{self, Sealed};
+use super::share::{self, Share, Shares};
+use super::share_file::{self, Locked, ShareFile};
 use super::{Keystore, KeystoreProblems, Signer, Signers};
 
 /// The pause after the token could not be opened. It doubles each time.
@@ -30,6 +32,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Default)]
 struct Opened {
     signers: Signers,
+    shares: Shares,
     problems: KeystoreProblems,
 }
 
@@ -93,10 +96,17 @@ impl Keystore for SealedKeys {
         signer.ok_or_else(|| opened.problems.clone())
     }
 
+    fn shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
+        let opened = self.opened.borrow();
+        opened.shares.get(key).cloned().unwrap_or_default()
+    }
+
     fn public_keys(&self) -> Vec<PublicKey> {
         let opened = self.opened.borrow();
-        let signers = opened.signers.values();
-        signers.map(|signer| signer.public_key().clone()).collect()
+        let whole = opened.signers.values().map(|signer| signer.public_key());
+        let shares = opened.shares.values().flatten();
+        let shared = shares.map(|share| share.sharing().public_key());
+        whole.chain(shared).cloned().collect()
     }
 
     fn problems(&self) -> KeystoreProblems {
@@ -166,11 +176,30 @@ impl Opener {
         let files =
             sealed::list(&self.dir).map_err(|error| HsmError::unusable(error.to_string()))?;
         let mut new = Opened::default();
+        let shares = share_file::read_all(&self.dir).unwrap_or_else(|error| {
+            new.problems.errors.push(error.what);
+            new.shares.clone_from(&self.opened.borrow().shares);
+            Vec::new()
+        });
         // An empty directory needs no token: the node may start before it has a sealed key.
-        if !files.is_empty() {
+        if !files.is_empty() || !shares.is_empty() {
             let before = self.opened.borrow().clone();
             let pins: SharedPinStore = Arc::<CachedPinStore>::clone(&self.pins);
             let token = Ceremony::open(self.config.clone(), pins).await?;
+            for (path, file) in shares {
+                let mut open = before.shares.get(&file.key()).into_iter().flatten();
+                let opened = match open.find(|share| *share.sharing() == file.sharing) {
+                    Some(open) => Ok(Arc::clone(open)),
+                    None => open_share(&token, &file).await?.map(Arc::new),
+                };
+                match opened {
+                    Ok(opened) => share::add(&mut new.shares, opened),
+                    Err(what) => new
+                        .problems
+                        .errors
+                        .push(format!("cannot open {}: {what}", path.display())),
+                }
+            }
             for path in files {
                 let error = match open_file(&token, &path).await? {
                     Ok(signer) => {
@@ -244,6 +273,20 @@ async fn open_file(token: &Ceremony, path: &Path) -> Result<Result<FileSigner, S
             let what = format!("cannot open {}: {}", path.display(), error.what);
             Ok(Err(what))
         }
+        Err(error) => Err(error),
+    }
+}
+
+/// Opens one share, likewise.
+async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, String>, HsmError> {
+    let Locked::Sealed(sealed) = &file.secret else {
+        return Ok(Err(
+            "it is not sealed; move it away, and run `quorate key seal --file FILE`".to_owned(),
+        ));
+    };
+    match sealed.unseal(token).await {
+        Ok(secret) => Ok(file.open(secret).map_err(str::to_owned)),
+        Err(error) if error.kind == HsmErrorKind::Unusable => Ok(Err(error.what)),
         Err(error) => Err(error),
     }
 }

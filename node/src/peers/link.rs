@@ -20,7 +20,8 @@ use raft_store::codec::{self, Request, Response};
 use raft_store::hello::Boot;
 use raft_store::member::Member;
 use raft_store::types::{Types, Vote};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
 use super::peer_table::PeerTable;
 use super::transport::{CallError, PeerMessage, PeerRequest, RequestKind, Transport};
@@ -50,6 +51,8 @@ pub struct Clients {
     /// The minimum time for any message of Raft. Openraft allows one heartbeat for a batch of
     /// entries, which a follower with a slow disk would miss every time.
     pub rpc_timeout: Duration,
+    /// The index of the last entry whose commit must be announced without a delay.
+    pub urgent: watch::Sender<u64>,
 }
 
 impl Clients {
@@ -165,21 +168,35 @@ fn network_error(error: &(impl Error + 'static)) -> RPCError<Types> {
 }
 
 /// Lets a message that only announces a commit wait for the next entries, because their message
-/// announces it too.
-fn join_announcements<S>(requests: S) -> BoxStream<'static, AppendEntriesRequest<Types>>
+/// announces it too. It does not wait if an entry is `urgent`.
+fn join_announcements<S>(
+    requests: S,
+    urgent: watch::Receiver<u64>,
+) -> BoxStream<'static, AppendEntriesRequest<Types>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    Box::pin(unfold(requests.fuse(), async |mut requests| {
-        let mut request = requests.next().await?;
-        let until = Instant::now().checked_add(ANNOUNCEMENT_DELAY)?;
-        while request.entries.is_empty()
-            && let Ok(Some(next)) = timeout_at(until, requests.next()).await
-        {
-            request = next;
-        }
-        Some((request, requests))
-    }))
+    let start = (requests.fuse(), urgent, 0);
+    Box::pin(unfold(
+        start,
+        async |(mut requests, mut urgent, announced)| {
+            let mut request = requests.next().await?;
+            let until = Instant::now().checked_add(ANNOUNCEMENT_DELAY)?;
+            while request.entries.is_empty() {
+                request = tokio::select! {
+                    biased;
+                    next = requests.next() => match next {
+                        Some(next) => next,
+                        None => break,
+                    },
+                    _ = urgent.wait_for(|index| *index > announced) => break,
+                    () = sleep_until(until) => break,
+                };
+            }
+            let announced = request.leader_commit.map_or(announced, |id| id.index);
+            Some((request, (requests, urgent, announced)))
+        },
+    ))
 }
 
 impl RaftNetworkV2<Types> for Link {
@@ -193,7 +210,8 @@ impl RaftNetworkV2<Types> for Link {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        stream_append_sequential(self, join_announcements(requests), option)
+        let requests = join_announcements(requests, self.clients.urgent.subscribe());
+        stream_append_sequential(self, requests, option)
     }
 
     async fn append_entries(

@@ -29,7 +29,9 @@ impl Refused {
             Refusal::UnknownKey => (StatusCode::NOT_FOUND, "unknown_key"),
             Refusal::VersionNotSupported { .. } => (StatusCode::BAD_REQUEST, "unsupported_version"),
             Refusal::NotAuthenticated => (StatusCode::UNAUTHORIZED, "not_authenticated"),
-            Refusal::BadAuthentication => (StatusCode::FORBIDDEN, "bad_authentication"),
+            Refusal::BadAuthentication | Refusal::NotFromBaker => {
+                (StatusCode::FORBIDDEN, "bad_authentication")
+            }
             Refusal::NoAuthorizedKeys => (StatusCode::FORBIDDEN, "plain_http"),
             Refusal::Disabled => (StatusCode::CONFLICT, "disabled"),
             Refusal::ChainNotAllowed { .. } => (StatusCode::FORBIDDEN, "chain_not_allowed"),
@@ -37,7 +39,9 @@ impl Refused {
             Refusal::TooManyChains { .. } => (StatusCode::FORBIDDEN, "too_many_chains"),
             Refusal::KindNotAllowed { .. } => (StatusCode::FORBIDDEN, "kind_not_allowed"),
             Refusal::CompanionKey => (StatusCode::FORBIDDEN, "companion_key"),
-            Refusal::OperationNotAllowed { .. } => (StatusCode::FORBIDDEN, "operation_not_allowed"),
+            Refusal::OperationNotAllowed { .. } | Refusal::SharedKey => {
+                (StatusCode::FORBIDDEN, "operation_not_allowed")
+            }
             Refusal::BallotNotAllowed { .. } => (StatusCode::FORBIDDEN, "ballot_not_allowed"),
             Refusal::NotBlsKey => (StatusCode::FORBIDDEN, "not_bls_key"),
             Refusal::BelowFirstLevel { .. } => (StatusCode::CONFLICT, "below_first_level"),
@@ -108,6 +112,14 @@ impl Refused {
                 "invalid authentication signature: not by an authorized key of {key}, or not \
                  for this message; add a key with {}",
                 edit.authorized_key()
+            ),
+            Refusal::NotFromBaker => format!(
+                "invalid authentication signature: key {key} is shared, and signs only for the keys of `bakers` in \
+                 node.toml; run `quorate key check`"
+            ),
+            Refusal::SharedKey => format!(
+                "not allowed: key {key} is shared, and signs only blocks, preattestations and attestations; sign \
+                 operations with your manager key"
             ),
             Refusal::NoAuthorizedKeys => format!(
                 "key {key} has no authorized keys, so it is not served over plain HTTP; add \

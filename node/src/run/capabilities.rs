@@ -81,10 +81,19 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
     };
     if let Some(replica) = cluster.replica() {
         let state = replica.state();
-        let enabled = state.keys.iter().filter(|(_, key)| key.enabled);
-        capabilities.can_sign = enabled
-            .map(|(hash, key)| (*hash, keyring.signer(hash, key.policy.signatures).is_ok()))
-            .collect();
+        for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {
+            let holding = keyring
+                .holding(hash)
+                .filter(|_| keyring.shares(hash).is_ok());
+            let can_sign = match holding.as_ref().filter(|holding| !holding.has_whole_key) {
+                Some(holding) => view.has_partners(hash, holding),
+                None => keyring.signer(hash, key.policy.signatures).is_ok(),
+            };
+            capabilities.can_sign.insert(*hash, can_sign);
+            capabilities
+                .shares
+                .extend(holding.map(|holding| (*hash, holding)));
+        }
     }
     capabilities
 }

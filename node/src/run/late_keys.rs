@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_store::data_dir::{FileId, file_id};
+use tezos::PublicKey;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -39,7 +40,7 @@ impl LateKeys {
     ///
     /// # Errors
     /// Returns an error that cannot pass while this process runs, such as a wrong password.
-    pub(super) fn open(config: &[KeystoreConfig]) -> Result<Self, ExitError> {
+    pub(super) fn open(config: &[KeystoreConfig], bakers: &[PublicKey]) -> Result<Self, ExitError> {
         let files = files(config);
         let (keyring, opened) = Keyring::open(config);
         let error = match opened {
@@ -55,7 +56,7 @@ impl LateKeys {
         }
         Ok(Self {
             config: config.into(),
-            keyring: Arc::new(keyring),
+            keyring: Arc::new(keyring.with_bakers(bakers.to_vec())),
             files,
             error,
         })

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tezos::PublicKeyHash;
+use tokio::time::Instant;
 
 use super::SignPath;
 use super::client::Sender;
-use crate::cluster::{Forwarded, KeyHolder};
+use crate::cluster::{Forwarded, KeyHolder, NodeShares};
 use crate::keys::KeyStatus;
 use crate::reply::Reply;
-use crate::request::SignerRequest;
+use crate::request::{PartRequest, Parts, SignerRequest};
 
 impl KeyHolder for SignPath {
     fn sign(
@@ -26,5 +27,18 @@ impl KeyHolder for SignPath {
 
     fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus> {
         self.keyring.status(keys, Some(&self.replica.state()))
+    }
+
+    fn parts(
+        self: Arc<Self>,
+        from: u64,
+        request: PartRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Parts, String>> {
+        async move { self.give_parts(from, request, deadline).await }.boxed()
+    }
+
+    fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares> {
+        async move { self.cluster.own_shares(&self.keyring, delete_old).await }.boxed()
     }
 }

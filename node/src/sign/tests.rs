@@ -9,6 +9,7 @@ mod grant;
 mod log;
 mod metrics;
 mod record;
+mod shared;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -193,6 +193,12 @@ pub enum Refusal {
     /// The chain has not reached this level.
     #[error("{requested} is far above the head of the chain, {head}")]
     AboveHead { requested: LevelRound, head: Level },
+    /// A share signs no operation, and no proof for another key.
+    #[error("a shared key signs only blocks, preattestations and attestations")]
+    SharedKey,
+    /// No key in `bakers` of this node has signed the request for a shared key.
+    #[error("no key of `bakers` in its node.toml has signed the request")]
+    NotFromBaker,
 }
 
 /// An item whose number is limited.

@@ -5,6 +5,8 @@
     reason = "an unexpected outcome permits and releases nothing"
 )]
 
+mod part;
+
 use std::fmt;
 
 use tezos::message::ConsensusMessage;
@@ -18,6 +20,7 @@ use crate::mutant::{self, Mutant};
 use crate::policy::{AllowedConsensus, AllowedOther, Subject};
 use crate::state::SignatureMode;
 use crate::types::EntryId;
+pub use part::{BakerRequest, PartGrant};
 
 /// The decision about a consensus message.
 #[derive(Debug)]
@@ -193,11 +196,7 @@ impl Grant {
     /// Returns an error if it does not verify. The same request gets another grant.
     pub fn into_signed(self, signature: Signature) -> Result<Signed, SignatureError> {
         let signature = signature.normalized();
-        self.ticket.auditor().emit(|| AuditEvent::Signed {
-            key: self.key.hash(),
-            bytes: self.message(),
-            signature: &signature,
-        });
+        self.audit(&signature);
         match self.key.verify(self.message(), &signature) {
             Ok(_verified) => Ok(Signed {
                 grant: self,
@@ -207,6 +206,14 @@ impl Grant {
                 key: self.key.hash(),
             }),
         }
+    }
+
+    fn audit(&self, signature: &Signature) {
+        self.ticket.auditor().emit(|| AuditEvent::Signed {
+            key: self.key.hash(),
+            bytes: self.message(),
+            signature,
+        });
     }
 
     /// Returns the bytes to sign. BLS signs them, the other curves sign their BLAKE2b-256 hash.

@@ -57,6 +57,7 @@ impl AuditSink for Notes {
             }
             AuditEvent::Membership { entry, .. } => format!("membership {entry}"),
             AuditEvent::Signed { .. }
+            | AuditEvent::Part { .. }
             | AuditEvent::Released { .. }
             | AuditEvent::Proved { .. }
             | AuditEvent::OtherSigner { .. }

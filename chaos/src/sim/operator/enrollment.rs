@@ -8,6 +8,7 @@ use tezos::{ChainId, Kind, Level, Round};
 use crate::convert;
 use crate::sim::keys::pair;
 use crate::sim::plan::{KeyPlan, MAINNET, OTHER_CHAIN};
+use crate::sim::shares;
 
 /// Returns the key of a plan as the checker reads it.
 #[must_use]
@@ -77,7 +78,10 @@ pub(super) fn enrollment(
             operations: [].into(),
             ballots: [].into(),
             chains,
-            authorized_keys: Vec::new(),
+            authorized_keys: match plan.is_shared {
+                true => shares::bakers(),
+                false => Vec::new(),
+            },
         },
         imports: imports.into_iter().collect(),
     })

@@ -172,6 +172,11 @@ impl Progress {
                 return Ok(status);
             }
             if last_step.elapsed() > STEP_TIMEOUT {
+                // Too few of the nodes that stay may have a share.
+                let reports = node.keys().await?.keys.into_iter();
+                let shared = reports.filter(|key| key.shared.is_some() && key.enrolled.is_some());
+                let shared: Vec<_> = shared.map(|key| key.public_key_hash).collect();
+                check::print_missing(node, &shared).await;
                 return Err(ExitError::failed(self.waits_for(&status)));
             }
             let own = status.nodes.iter().find(|node| status.me == Some(node.id));

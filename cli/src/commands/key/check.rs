@@ -2,16 +2,18 @@
 //!
 //! A node reports that it can sign only after its secret key has signed for that public key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use node::admin::{AdminClient, NodeKeyStatus};
+use node::cluster::NodeShares;
 use node::exit::ExitError;
 use serde::Serialize;
 use tezos::PublicKeyHash;
 
 use super::super::status::settled;
 use super::super::{output, with_node};
+use super::shares::SharedKey;
 
 /// What a node reports for a key that it does not have.
 const NO_SECRET_KEY: &str = "this node does not have the secret key";
@@ -22,8 +24,11 @@ struct Row {
     key: PublicKeyHash,
     /// By node id; `None` if the node does not respond.
     nodes: BTreeMap<u64, Option<bool>>,
-    /// Why a node cannot sign, by node id.
+    /// Why a node cannot sign, or what is left to do about its shares, by node id.
     errors: BTreeMap<u64, String>,
+    /// The nodes that have just deleted their old shares of it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    deleted_old_shares: BTreeSet<u64>,
 }
 
 /// Prints which nodes can sign with each key.
@@ -33,7 +38,7 @@ struct Row {
 pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     let rows = with_node(file, async |node| {
         let keys = enabled_keys(&node).await?;
-        rows(&node, &keys).await
+        rows(&node, &keys, true).await
     })?;
     if json {
         output::json(&rows)?;
@@ -45,6 +50,10 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     }
     match rows.iter().all(Row::is_complete) {
         true => Ok(()),
+        false if rows.iter().all(Row::can_sign) => Err(ExitError::failed(
+            "every node can sign, but the shares are not as they should be; fix the errors above, then run \
+             `quorate key check` again",
+        )),
         false => Err(ExitError::failed(
             "some nodes cannot sign with some keys; fix the errors above, then run `quorate key \
              reload` on these nodes",
@@ -55,14 +64,20 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
 /// Prints which nodes cannot sign with these keys yet, and what to do there. Returns whether every node
 /// can. An error is only a note, because the command before has worked.
 pub(in crate::commands) async fn print_missing(node: &AdminClient, keys: &[PublicKeyHash]) -> bool {
-    let missing = rows(node, keys).await.map(|mut rows| {
+    if keys.is_empty() {
+        return true;
+    }
+    let missing = rows(node, keys, false).await.map(|mut rows| {
         rows.retain(|row| !row.is_complete());
         rows
     });
     match missing {
         Ok(missing) if missing.is_empty() => return true,
         Ok(missing) => {
-            output::line("some nodes cannot sign yet:");
+            output::line(match missing.iter().all(Row::can_sign) {
+                true => "the shares are not as they should be yet:",
+                false => "some nodes cannot sign yet:",
+            });
             missing.iter().for_each(Row::print);
         }
         Err(error) => output::note(&error.to_string()),
@@ -89,15 +104,39 @@ pub(in crate::commands) async fn enabled_keys(
     Ok(enabled.map(|key| key.public_key_hash).collect())
 }
 
-/// Asks each node about these keys.
-async fn rows(node: &AdminClient, keys: &[PublicKeyHash]) -> Result<Vec<Row>, ExitError> {
-    if keys.is_empty() {
-        return Ok(Vec::new());
-    }
+/// Asks each node about these keys. With `delete_old`, the nodes first delete the shares that none of them needs.
+async fn rows(
+    node: &AdminClient,
+    keys: &[PublicKeyHash],
+    delete_old: bool,
+) -> Result<Vec<Row>, ExitError> {
     // A node that has just started does not reach the others yet.
-    settled(node).await?;
-    let statuses = node.key_status(keys).await?;
-    Ok(keys.iter().map(|key| Row::new(*key, &statuses)).collect())
+    let status = settled(node).await?;
+    let (statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
+    let (statuses, mut shares) = match shares {
+        // The node has not restarted since the package was installed.
+        Err(_unknown) if status.version != env!("CARGO_PKG_VERSION") => {
+            (statuses?, BTreeMap::new())
+        }
+        shares => (statuses?, shares?),
+    };
+    let mut holdings = shares
+        .values()
+        .flatten()
+        .flat_map(|node| node.holdings.values());
+    if delete_old && holdings.any(|holding| !holding.old().is_empty()) {
+        shares = node.shares(true).await?;
+    }
+    let shares = shares
+        .into_iter()
+        .filter_map(|(id, node)| Some((id, node.ok()?)));
+    let shares: BTreeMap<u64, NodeShares> = shares.collect();
+    let members = status.nodes.iter().filter(|node| node.status.stays());
+    let members = members.map(|node| node.id).collect();
+    let rows = keys
+        .iter()
+        .map(|key| Row::new(*key, &statuses).with_shares(&shares, &members));
+    Ok(rows.collect())
 }
 
 impl Row {
@@ -113,17 +152,65 @@ impl Row {
             nodes.insert(status.node, responds.then_some(error.is_none()));
             errors.extend(error.map(|error| (status.node, with_command(error))));
         }
-        Self { key, nodes, errors }
+        Self {
+            key,
+            nodes,
+            errors,
+            deleted_old_shares: BTreeSet::new(),
+        }
+    }
+
+    /// Adds what only the comparison of all nodes shows, if the key is shared.
+    fn with_shares(mut self, shares: &BTreeMap<u64, NodeShares>, members: &BTreeSet<u64>) -> Self {
+        let Some(shared) = SharedKey::new(self.key, shares, members) else {
+            return self;
+        };
+        for (id, can_sign) in &mut self.nodes {
+            let Some(node) = shares.get(id) else {
+                if can_sign.is_some() {
+                    let error = "it does not report its shares; install this version there";
+                    self.errors.insert(*id, error.to_owned());
+                }
+                continue;
+            };
+            if node.deleted.contains(&self.key) {
+                self.deleted_old_shares.insert(*id);
+            }
+            if shared.can_sign(*id) == Some(false) {
+                *can_sign = can_sign.map(|_| false);
+            }
+            // An error in the configuration of a node with a share comes first.
+            let has_own_error = self.errors.contains_key(id) && shared.has_own_share(*id);
+            self.errors.extend(
+                shared
+                    .problem(*id)
+                    .filter(|_| !has_own_error)
+                    .map(|what| (*id, what)),
+            );
+        }
+        self
+    }
+
+    fn can_sign(&self) -> bool {
+        self.nodes.values().all(|can_sign| *can_sign == Some(true))
     }
 
     fn is_complete(&self) -> bool {
-        self.nodes.values().all(|can_sign| *can_sign == Some(true))
+        self.can_sign() && self.errors.is_empty()
     }
 
     fn print(&self) {
         output::line(&self.to_string());
         for (node, error) in &self.errors {
             output::line(&format!("  node {node}: {error}"));
+        }
+        if !self.deleted_old_shares.is_empty() {
+            let nodes: Vec<_> = self
+                .deleted_old_shares
+                .iter()
+                .map(|id| format!("node {id}"))
+                .collect();
+            output::line(&format!("  deleted the old shares on {}", nodes.join(", ")));
         }
     }
 }

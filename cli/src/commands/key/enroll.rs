@@ -8,7 +8,7 @@ use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use raft_store::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
-use raft_store::state::{Chains, KeyRole};
+use raft_store::state::{Chains, KeyRole, SignatureMode};
 use tezos::{
     ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round,
 };
@@ -193,7 +193,7 @@ impl Args {
         }
         let chains = chains(policy.chains.take(), &gathered.imports)?;
         let enrollments = public_keys.into_iter().map(|public_key| {
-            let policy = match companion == Some(&public_key.hash()) {
+            let mut policy = match companion == Some(&public_key.hash()) {
                 false => policy.clone(),
                 true => Edit {
                     role: Some(KeyRole::Companion),
@@ -202,6 +202,15 @@ impl Args {
                     ..Edit::default()
                 },
             };
+            if reports.is_shared(public_key.hash()) {
+                policy.role.get_or_insert(KeyRole::Consensus);
+                policy
+                    .signatures
+                    .get_or_insert(SignatureMode::Deterministic);
+                policy
+                    .authorized_keys
+                    .get_or_insert_with(|| reports.bakers.clone());
+            }
             let enrolled = reports.enrolled(public_key.hash());
             let generation = enrolled.map_or(0, |enrolled| enrolled.generation);
             Enrollment {

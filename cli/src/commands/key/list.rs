@@ -4,9 +4,11 @@ use std::path::Path;
 
 use node::admin::{KeyReport, WatermarkReport};
 use node::exit::ExitError;
+use node::keys::share::Holding;
 use tezos::Round;
 
 use super::super::{output, with_node};
+use super::shares::EXPERIMENTAL;
 use crate::keys_file::describe;
 
 /// Prints all keys.
@@ -21,15 +23,19 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     for key in &reports.keys {
         print(key);
     }
+    if reports.keys.iter().any(|key| key.shared.is_some()) {
+        output::note(EXPERIMENTAL);
+    }
     Ok(())
 }
 
 fn print(report: &KeyReport) {
     let (hash, public_key) = (report.public_key_hash, &report.public_key);
     output::line(&format!("{hash}  {public_key}"));
-    let secret = match report.loaded {
-        true => "secret key on this node",
-        false => "no secret key on this node",
+    let secret = match (&report.shared, report.loaded) {
+        (Some(holding), _) => describe_shares(holding),
+        (None, true) => "secret key on this node".to_owned(),
+        (None, false) => "no secret key on this node".to_owned(),
     };
     let Some(enrolled) = &report.enrolled else {
         output::line(&format!(
@@ -54,6 +60,18 @@ fn print(report: &KeyReport) {
     for watermark in &enrolled.watermarks {
         output::line(&format_watermark(watermark));
     }
+}
+
+fn describe_shares(holding: &Holding) -> String {
+    let newest = holding.shares.last().map(ToString::to_string);
+    let mut text = format!("share on this node ({})", newest.unwrap_or_default());
+    if !holding.old().is_empty() {
+        text.push_str(" and an old share");
+    }
+    if holding.has_whole_key {
+        text.push_str(" and still the whole key");
+    }
+    text
 }
 
 fn format_watermark(watermark: &WatermarkReport) -> String {

@@ -7,12 +7,14 @@ use hsm::parent::Ceremony;
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::keys::sealed::{self, Sealed};
+use node::keys::share_file::{self, Locked};
 use tezos::SecretKey;
 
 use super::super::output;
 use super::keystore::{KeystoreArg, StoredKey};
 use super::secret::check_exists;
-use super::secret_input::SecretInput;
+use super::secret_input::{Input, SecretInput};
+use super::share_import;
 use super::token::with_token;
 
 #[derive(Debug, clap::Args)]
@@ -49,7 +51,18 @@ impl Seal {
             return Err(ExitError::new(Exit::Config, what));
         };
         check_exists(dir)?;
-        let secret = self.secret.read(None)?;
+        let secret = match self.secret.read_any(None)? {
+            Input::Key(secret) => secret,
+            Input::Share(share) => {
+                share_import::check(&config, dir, &share)?;
+                let secret = self.secret.decrypt_share(&share, None)?;
+                let sealed = with_token(&config, source, async |token| {
+                    seal(dir, token, sealing_key, &secret).await
+                })?;
+                let share = (*share, Locked::Sealed(sealed));
+                return share_import::store(&config, dir, share, None, self.json);
+            }
+        };
         with_token(&config, source, async |token| {
             store(dir, token, sealing_key, &secret).await
         })?;
@@ -84,15 +97,7 @@ async fn store(
             ))
         })?;
     }
-    prepare_sealing_key(dir, token, sealing_key).await?;
-    let sealed = Sealed::seal(token, sealing_key, secret).await?;
-    let opened = sealed.unseal(token).await;
-    opened.map_err(|error| {
-        let ExitError { exit, what } = error.into();
-        let what =
-            format!("the HSM cannot open what it has just sealed ({what}); nothing was written");
-        ExitError::new(exit, what)
-    })?;
+    let sealed = seal(dir, token, sealing_key, secret).await?;
     let write_error =
         |what: String| ExitError::io(format!("cannot write to {}: {what}", dir.display()));
     sealed
@@ -102,6 +107,25 @@ async fn store(
         true => Ok(()),
         false => Err(write_error("the file has other content".to_owned())),
     }
+}
+
+/// Seals a secret, and checks that the HSM can open it again.
+async fn seal(
+    dir: &Path,
+    token: &mut Ceremony,
+    sealing_key: &str,
+    secret: &SecretKey,
+) -> Result<Sealed, ExitError> {
+    prepare_sealing_key(dir, token, sealing_key).await?;
+    let sealed = Sealed::seal(token, sealing_key, secret).await?;
+    let opened = sealed.unseal(token).await;
+    opened.map_err(|error| {
+        let ExitError { exit, what } = error.into();
+        let what =
+            format!("the HSM cannot open what it has just sealed ({what}); nothing was written");
+        ExitError::new(exit, what)
+    })?;
+    Ok(sealed)
 }
 
 /// Creates the sealing key at its first use. If files exist that it has sealed, this is not the
@@ -115,8 +139,15 @@ async fn prepare_sealing_key(
     if token.sealing_mechanism(label).await?.is_some() {
         return Ok(());
     }
-    for path in sealed::list(dir)? {
-        if Sealed::read(&path).is_ok_and(|sealed| sealed.sealing_key == label) {
+    let keys = sealed::list(dir)?.into_iter();
+    let keys = keys.filter_map(|path| Some((Sealed::read(&path).ok()?, path)));
+    let shares = share_file::read_all(dir)?.into_iter();
+    let shares = shares.filter_map(|(path, share)| match share.secret {
+        Locked::Sealed(sealed) => Some((sealed, path)),
+        Locked::Encrypted(_) => None,
+    });
+    for (sealed, path) in keys.chain(shares) {
+        if sealed.sealing_key == label {
             return Err(ExitError::failed(format!(
                 "{} is sealed with the key {label:?}, which the token {name:?} does not have; \
                  connect the right HSM, or move the files away and seal every key again",

@@ -6,10 +6,12 @@ use hsm::KeyName;
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::exit::{Exit, ExitError};
 use node::keys::file;
+use node::keys::share_file::Locked;
 use tezos::{Curve, SecretKey};
 
 use super::keystore::{KeystoreArg, StoredKey};
-use super::secret_input::SecretInput;
+use super::secret_input::{Input, SecretInput};
+use super::share_import;
 use super::token::{self, Name, with_token};
 
 #[derive(Debug, clap::Args)]
@@ -76,8 +78,18 @@ impl Import {
             return token::report(&config, source, &key, next, self.json);
         }
         let (dir, password) = key_files(keystore, &self.name, false)?;
-        let secret = self.secret.read(Some(password))?;
-        write(&config, (dir, password), &secret, false, self.json)
+        let share = match self.secret.read_any(Some(password))? {
+            Input::Key(secret) => {
+                return write(&config, (dir, password), &secret, false, self.json);
+            }
+            Input::Share(share) => *share,
+        };
+        check_exists(dir)?;
+        share_import::check(&config, dir, &share)?;
+        let secret = self.secret.decrypt_share(&share, Some(password))?;
+        let secret = secret.encrypt(password.read()?.as_bytes());
+        let secret = Locked::Encrypted(secret.map_err(ExitError::io)?);
+        share_import::store(&config, dir, (share, secret), self.secret.file(), self.json)
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use node::config::PasswordSource;
 use node::input;
 use node::keys::password::{Password, read_passwords};
+use node::keys::share_file::{Locked, ShareFile};
 use tezos::{DecryptError, EncryptedSecretKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
@@ -16,7 +17,7 @@ use super::secret_text::{self, Secret};
 /// Where to read a secret key, and its password.
 #[derive(Debug, Default, clap::Args)]
 pub(in crate::commands) struct SecretInput {
-    /// File with the secret key, such as octez's `secret_keys`. Default: standard input
+    /// File with the secret key, such as octez's `secret_keys`, or with a share. Default: standard input
     #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
     file: Option<PathBuf>,
     /// Which key of `secret_keys`, by its name in octez
@@ -45,7 +46,44 @@ const TRIES: u32 = 3;
 /// More than the `secret_keys` of a large baker has.
 const SECRET_BYTES_MAX: usize = 256 * 1024;
 
+/// What a command has read.
+pub(super) enum Input {
+    Key(SecretKey),
+    /// It is not decrypted yet.
+    Share(Box<ShareFile>),
+}
+
 impl SecretInput {
+    /// Creates it for a command with other options.
+    pub(super) fn of(
+        file: Option<PathBuf>,
+        name: Option<String>,
+        password_file: Option<PathBuf>,
+    ) -> Self {
+        Self {
+            file,
+            octez_name: name,
+            password_file,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn file(&self) -> Option<&Path> {
+        self.file.as_deref()
+    }
+
+    /// Returns the password in the first line of the password file, if there is one.
+    pub(super) fn first_password(&self) -> Result<Option<Password>, ExitError> {
+        let file = self
+            .password_file
+            .as_ref()
+            .zip(self.opened.password_file.as_ref());
+        let passwords = file
+            .map(|(path, file)| read_passwords(path, file))
+            .transpose()?;
+        Ok(passwords.into_iter().flatten().next())
+    }
+
     /// Opens the files. Call this before the process becomes another user.
     ///
     /// # Errors
@@ -77,12 +115,41 @@ impl SecretInput {
     /// Returns an error if this is not a secret key, or the password is wrong. The error never
     /// contains the input.
     pub(super) fn read(&self, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
+        self.key_in(&self.text().map_err(ExitError::io)?, own)
+    }
+
+    /// Does the same, but also accepts a share.
+    pub(super) fn read_any(&self, own: Option<&PasswordSource>) -> Result<Input, ExitError> {
         let text = self.text().map_err(ExitError::io)?;
-        let (mut name, names) = (self.octez_name.clone(), secret_text::names(&text));
+        if !ShareFile::is_in(&text) {
+            return self.key_in(&text, own).map(Input::Key);
+        }
+        let share = ShareFile::parse(&text).map_err(damaged_share)?;
+        Ok(Input::Share(Box::new(share)))
+    }
+
+    /// Decrypts a share, and checks that it fits its key.
+    pub(super) fn decrypt_share(
+        &self,
+        share: &ShareFile,
+        own: Option<&PasswordSource>,
+    ) -> Result<SecretKey, ExitError> {
+        let Locked::Encrypted(encrypted) = &share.secret else {
+            let what =
+                "this share is sealed by an HSM; use the file that `quorate key split` has written";
+            return Err(ExitError::failed(what));
+        };
+        let secret = self.decrypt(encrypted, own)?;
+        share.check(&secret).map_err(damaged_share)?;
+        Ok(secret)
+    }
+
+    fn key_in(&self, text: &str, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
+        let (mut name, names) = (self.octez_name.clone(), secret_text::names(text));
         if name.is_none() && names.len() > 1 && io::stdin().is_terminal() {
             name = Some(output::ask(&format!("Which key ({})? ", names.join(", ")))?);
         }
-        let secret = secret_text::find(&text, name.as_deref());
+        let secret = secret_text::find(text, name.as_deref());
         match secret.map_err(|error| ExitError::failed(format!("no secret key: {error}")))? {
             Secret::Plain(secret) => Ok(secret),
             Secret::Encrypted(encrypted) => self.decrypt(&encrypted, own),
@@ -100,10 +167,7 @@ impl SecretInput {
             let secret = match secret.map_err(ExitError::failed)? {
                 Secret::Plain(secret) => secret,
                 Secret::Encrypted(encrypted) => {
-                    let mut input = Self {
-                        password_file: password_file.map(Path::to_owned),
-                        ..Self::default()
-                    };
+                    let mut input = Self::of(None, None, password_file.map(Path::to_owned));
                     input.open()?;
                     input.decrypt(&encrypted, None)?
                 }
@@ -215,6 +279,12 @@ impl SecretInput {
             ExitError::new(Exit::Password, format!("{what}; {next}"))
         })
     }
+}
+
+fn damaged_share(what: impl std::fmt::Display) -> ExitError {
+    ExitError::failed(format!(
+        "this share is damaged: {what}; copy its file again"
+    ))
 }
 
 /// Returns whether a `secret_keys` has the secret key with this name, and not the address of a signer.

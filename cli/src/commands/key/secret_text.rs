@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use node::input::{self, starts_secret_key};
+use node::keys::share_file::ShareFile;
 use serde::Deserialize;
 use tezos::{EncryptedSecretKey, ParseError, SecretKey};
 use zeroize::Zeroizing;
@@ -28,6 +29,8 @@ struct Entry<'a> {
 
 const DAMAGED: &str = "this is a part of secret_keys, or its JSON is damaged; copy the whole file, or one value without `--name`";
 
+const SHARE: &str = "this is the share of one node, not a whole key; it is only for `quorate key import` into key files, and `quorate key seal`";
+
 /// More lines than any console makes of one key.
 const PIECES_MAX: usize = 8;
 
@@ -36,6 +39,9 @@ const PIECES_MAX: usize = 8;
 /// # Errors
 /// Returns an error if there is none, or several and no name.
 pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
+    if ShareFile::is_in(text) {
+        return Err(SHARE.to_owned());
+    }
     let entries = entries(text);
     let names = || names(text).join(", ");
     match (entries.as_slice(), name) {
@@ -77,6 +83,9 @@ pub(super) fn continues(text: &str) -> bool {
     let text = text.trim();
     if text.starts_with('[') {
         return !text.ends_with(']');
+    }
+    if text == "{" || text.contains("\"format\"") {
+        return !text.ends_with('}');
     }
     one_in(text).is_err()
 }

@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep};
 
 use super::simulated::formed;
 use super::simulation::{Node, PATIENCE, World, address, lock};
-use crate::cluster::view::CanSign;
 use crate::cluster::{Capabilities, View};
 use crate::config::Times;
 
@@ -16,7 +15,7 @@ use crate::config::Times;
 const DOWNTIME: Duration = Duration::from_millis(50);
 
 fn is_whole(view: &View) -> bool {
-    view.leader.is_some() && view.may_fail(&CanSign::new(), &Times::default()) == Some(1)
+    view.leader.is_some() && view.may_fail(&Capabilities::default(), &Times::default()) == Some(1)
 }
 
 /// Returns three nodes that have been running for a while: the leader first.

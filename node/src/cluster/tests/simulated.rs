@@ -16,6 +16,7 @@ use super::world::attestation;
 use crate::cluster::{Capabilities, View};
 use crate::config::{Limits, Times};
 use crate::exit::{Exit, ExitError};
+use crate::keys::Keyring;
 use crate::reply::Reply;
 use crate::request::{SignRequest, SignerRequest};
 use crate::sign::tests::signer::TestSigner;
@@ -26,7 +27,7 @@ async fn story(world: Arc<World>, signer: TestSigner) -> [Signature; 2] {
     let mut paths = BTreeMap::new();
     for (id, node) in &nodes {
         let (limits, metrics) = (Limits::default(), Arc::default());
-        let path = node.sign_path(vec![signer.shared()], &limits, &metrics);
+        let path = node.sign_path(Keyring::of([signer.shared()]), &limits, &metrics);
         paths.insert(*id, path.await);
     }
     enroll(&nodes[&2], signer.key()).await;

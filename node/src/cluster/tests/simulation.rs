@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::chain_head::ChainHead;
 use crate::cluster::{Cluster, Setup, View};
 use crate::config::{Limits, Snapshots, Times};
-use crate::keys::{Keyring, Signer};
+use crate::keys::Keyring;
 use crate::metrics::Metrics;
 use crate::peers::pins::PinSet;
 use crate::peers::transport::{
@@ -266,7 +266,7 @@ impl Node {
     /// Creates the sign path, once the node belongs to a cluster.
     pub(crate) async fn sign_path(
         &self,
-        signers: Vec<Arc<dyn Signer>>,
+        keyring: Keyring,
         limits: &Limits,
         metrics: &Arc<Metrics>,
     ) -> Arc<SignPath> {
@@ -275,7 +275,7 @@ impl Node {
             SignPath::new(
                 self.cluster.clone(),
                 replica,
-                Arc::new(Keyring::of(signers)),
+                Arc::new(keyring),
                 &Times::default(),
                 limits,
                 Arc::clone(metrics),

@@ -195,6 +195,18 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             "attestation level 9000 too far above high watermark 10 for key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb on NetXdQprcVkpaWU: at most 1000 levels at a time; if the chain really is there, see `quorate watermarks raise --help`",
         ),
         (
+            refused(Refusal::SharedKey),
+            403,
+            "operation_not_allowed",
+            "not allowed: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only blocks, preattestations and attestations; sign operations with your manager key",
+        ),
+        (
+            refused(Refusal::NotFromBaker),
+            403,
+            "bad_authentication",
+            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only for the keys of `bakers` in node.toml; run `quorate key check`",
+        ),
+        (
             refused(Refusal::AboveHead {
                 requested: at(900, 0),
                 head: Level::new(500).unwrap(),

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::cluster::tests::simulation::{self, Hops, lock};
 use crate::config::Limits;
-use crate::keys::Signer;
+use crate::keys::{Keyring, Signer};
 use crate::metrics::Metrics;
 use crate::reply::Reply;
 use crate::request::SignerRequest;
@@ -50,11 +50,20 @@ impl World {
         limits: &Limits,
         signers: impl Fn(u64) -> Vec<Arc<dyn Signer>>,
     ) -> Self {
+        Self::with_keyrings(count, limits, |node| Keyring::of(signers(node))).await
+    }
+
+    /// Starts `count` nodes, each with the keyring that `keyring` returns.
+    pub(crate) async fn with_keyrings(
+        count: u64,
+        limits: &Limits,
+        keyring: impl Fn(u64) -> Keyring,
+    ) -> Self {
         let seeded = runtime::seed(1);
         let network = Arc::<simulation::World>::default();
         let mut nodes = BTreeMap::new();
         for (id, node) in simulation::bootstrap(&network, count, |_, _| ()).await {
-            nodes.insert(id, Node::new(node, signers(id), limits).await);
+            nodes.insert(id, Node::new(node, keyring(id), limits).await);
         }
         let world = Self {
             network,
@@ -74,7 +83,7 @@ impl World {
         lock(&self.network.ports).clear();
         for (id, node) in &mut self.nodes {
             let started = simulation::Node::start(*id, node.disk.clone(), &self.network).await;
-            *node = Node::new(started, signers.to_vec(), &Limits::default()).await;
+            *node = Node::new(started, Keyring::of(signers.to_vec()), &Limits::default()).await;
         }
         self.leader().await;
     }
@@ -157,9 +166,9 @@ impl World {
 }
 
 impl Node {
-    async fn new(node: simulation::Node, signers: Vec<Arc<dyn Signer>>, limits: &Limits) -> Self {
+    async fn new(node: simulation::Node, keyring: Keyring, limits: &Limits) -> Self {
         let metrics = Arc::<Metrics>::default();
-        let path = node.sign_path(signers, limits, &metrics).await;
+        let path = node.sign_path(keyring, limits, &metrics).await;
         let disk = node.disk.clone();
         Self {
             path,

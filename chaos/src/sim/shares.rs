@@ -1,0 +1,98 @@
+//! The shared keys of all simulations, and the key with which the baker signs its requests for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock};
+
+use node::keys::share::Share;
+use node::request::SignRequest;
+use tezos::authentication::authentication_message;
+use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing};
+
+use super::keys::{Pair, pair};
+
+/// A key that is split for the nodes 1, 2 and 3.
+#[derive(Debug)]
+pub struct Split {
+    /// How it is split.
+    pub sharing: Sharing,
+    /// The shares, as the nodes have them.
+    pub shares: BTreeMap<u64, Arc<Share>>,
+    /// The same secrets for a traitor, which signs anything with its own.
+    pub secrets: BTreeMap<u64, SecretKey>,
+}
+
+/// The consensus key and the companion key. The third tz4 key stands for their random coefficient.
+static SPLITS: LazyLock<Vec<Split>> = LazyLock::new(|| (0..2).filter_map(split).collect());
+
+fn split(set: usize) -> Option<Split> {
+    let (key, random) = (pair(Curve::Bls12_381, set)?, pair(Curve::Bls12_381, 2)?);
+    let random = std::slice::from_ref(random.secret());
+    let split = || Sharing::split_with(key.secret(), random, &BTreeSet::from([1, 2, 3])).ok();
+    let ((sharing, secrets), (_, same)) = (split()?, split()?);
+    let proof = key.secret().prove_possession(key.public().as_raw())?;
+    let shares = same.into_iter().map(|(holder, secret)| {
+        let share = Share::new(sharing.clone(), holder, proof.clone(), secret).ok()?;
+        Some((holder, Arc::new(share)))
+    });
+    Some(Split {
+        shares: shares.collect::<Option<_>>()?,
+        sharing,
+        secrets,
+    })
+}
+
+/// Returns how a key is split in the plans that share it.
+#[must_use]
+pub fn of(key: PublicKeyHash) -> Option<&'static Split> {
+    SPLITS
+        .iter()
+        .find(|split| split.sharing.public_key().hash() == key)
+}
+
+/// Returns the key that signs the baker's requests.
+#[must_use]
+pub fn baker() -> Option<Arc<Pair>> {
+    pair(Curve::Ed25519, 2)
+}
+
+/// Returns the setting `bakers` of every node.
+pub fn bakers() -> Vec<PublicKey> {
+    Vec::from_iter(baker().map(|baker| baker.public().clone()))
+}
+
+/// Returns a request that `client` has signed.
+pub fn signed_request(client: Option<&Pair>, key: PublicKeyHash, bytes: Vec<u8>) -> SignRequest {
+    let signature = client.map(|client| client.sign(&authentication_message(&key, &bytes)));
+    SignRequest {
+        key,
+        bytes,
+        authentication: signature.map(|signature| signature.to_string()),
+        version: None,
+        authorized_only: false,
+    }
+}
+
+/// Returns the operation with which a consensus key takes the spendable balance of its baker.
+#[must_use]
+pub fn drain(key: PublicKeyHash) -> Vec<u8> {
+    let (magic, branch, tag, key) = ([0x03], [0xb5; 32], [9], key.to_bytes());
+    [magic.as_slice(), &branch, &tag, &key, &[0; 21], &[0; 21]].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use tezos::message::SignableMessage;
+
+    use super::*;
+
+    #[test]
+    fn a_drain_is_an_operation_that_a_node_can_read() {
+        let key = pair(Curve::Bls12_381, 0).unwrap().public().hash();
+        assert!(of(key).is_some());
+        let decoded = SignableMessage::decode(key.curve(), drain(key));
+        assert!(
+            matches!(decoded, Ok(SignableMessage::Operation(_))),
+            "{decoded:?}"
+        );
+    }
+}

@@ -1,0 +1,68 @@
+//! Answers an honest leader's requests for the traitor's parts: it signs anything, or sends wrong parts.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use node::cluster::{Forwarded, KeyHolder, NodeShares};
+use node::keys::KeyStatus;
+use node::reply::Reply;
+use node::request::{PartRequest, Parts, SignerRequest};
+use tezos::PublicKeyHash;
+use tokio::time::Instant;
+
+use crate::sim::host::Running;
+use crate::sim::shares;
+
+struct Hacked {
+    /// The one before, which ends in the real sign path.
+    real: Arc<dyn KeyHolder>,
+    node: u64,
+    lies: bool,
+}
+
+/// Replaces the part of a process that has its keys.
+pub(super) fn take_over(running: &Running, node: u64, lies: bool) {
+    if let Some(real) = running.cluster.key_holder() {
+        running
+            .cluster
+            .set_key_holder(Arc::new(Hacked { real, node, lies }));
+    }
+}
+
+impl KeyHolder for Hacked {
+    fn sign(
+        self: Arc<Self>,
+        request: SignerRequest,
+        forwarded: Option<Forwarded>,
+    ) -> BoxFuture<'static, Reply> {
+        Arc::clone(&self.real).sign(request, forwarded)
+    }
+
+    fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus> {
+        self.real.key_status(keys)
+    }
+
+    fn parts(
+        self: Arc<Self>,
+        _from: u64,
+        asked: PartRequest,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Parts, String>> {
+        let message = match self.lies {
+            true => b"another message".as_slice(),
+            false => &asked.request.bytes,
+        };
+        let part = shares::of(asked.request.key).and_then(|split| {
+            Some((
+                split.sharing.id(),
+                split.secrets.get(&self.node)?.sign(message),
+            ))
+        });
+        std::future::ready(Ok(Parts::from_iter(part))).boxed()
+    }
+
+    fn shares(self: Arc<Self>, delete_old: bool) -> BoxFuture<'static, NodeShares> {
+        Arc::clone(&self.real).shares(delete_old)
+    }
+}
