@@ -79,7 +79,7 @@ boot() { # boot MACHINE
 on() { # on MACHINE COMMANDS
 	nsenter --target "${pid[$1]}" --mount --uts --ipc --net --pid --cgroup -- \
 		env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root HOST="${host[$1]}" MEMBERS="${members:-}" KEY="${key:-}" \
-		HEAD=http://10.0.0.10:8732 YES=--yes bash -euc "cd /root; $2"
+		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 YES=--yes bash -euc "cd /root; $2"
 }
 
 # The commands that follow the step N in the page. Fails if the page has no such step.
@@ -131,6 +131,9 @@ follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/o
 
 echo 'unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh' >"$dir/secret"
 members=
+# The second account of octez's sandbox signs the requests.
+request_key=edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9
+request_secret=edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo
 
 by_hand() {
 	for number in 1 2 3 4 5; do follow "$number" n1 n2 n3; done
@@ -158,6 +161,7 @@ person() {
 	asked=$(date +%s%3N)
 	answer 'your baker \(' "$key"
 	answer 'nothing is shown' "$(cat "$dir/secret")"
+	answer 'Its public key' $request_key
 	answer 'after a reboot' yes
 	for machine in n2 n3; do on $machine "$(shown 'quorate join .*')" >&2 </dev/null; done
 	answer 'machines yours' yes
@@ -178,15 +182,20 @@ if [ "$way" = setup ]; then with_setup; else by_hand; fi
 echo "installed after $(($(date +%s) - started)) s"
 
 sign() { # sign LEVEL: asks for an attestation through the load balancer
-	local branch payload
-	branch=$(printf 'b5%.0s' $(seq 32))
-	payload=$(printf '5a%.0s' $(seq 32))
-	on baker "curl -fsS -H content-type:application/json -d '\"137a06a770${branch}150000$(printf %08x "$1")00000000$payload\"' ${url:-http://127.0.0.1:6732}/keys/$key" |
+	local message signature
+	message=137a06a770$(printf 'b5%.0s' $(seq 32))150000$(printf %08x "$1")00000000$(printf '5a%.0s' $(seq 32))
+	signature=$(cd tests/moving_in && python3 -Bc 'import octez, sys; print(octez.sign_request(sys.argv[1], sys.argv[2], bytes.fromhex(sys.argv[3])))' \
+		"${signer:-$request_secret}" $key "$message")
+	on baker "curl -fsS -H content-type:application/json -d '\"$message\"' ${url:-http://127.0.0.1:6732}/keys/$key?authentication=$signature" |
 		grep -q '"signature":"edsig'
 }
 for _ in $(seq 50); do sign 1031 2>/dev/null && break || sleep 0.1; done
 sign 1032
 echo "the baker gets signatures"
+if [ -z "$newer" ]; then
+	if signer=$(cat "$dir/secret") sign 1033 2>/dev/null; then exit 1; fi
+	echo "nobody else does"
+fi
 
 if [ "$way" = setup ]; then
 	on baker 'quorate check'

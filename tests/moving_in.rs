@@ -192,10 +192,14 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
     let Some(mut bakery) = Bakery::new() else {
         return;
     };
-    let (baker, hash) = key(Curve::Ed25519);
+    let [(baker, hash), (requests, _)] = [Curve::Ed25519; 2].map(key);
+    let ledger = "ledger://a-b-c-d/ed25519/0h/0h".to_owned();
     bakery.wallet(
         WALLET,
-        &[("baker", &baker, "ledger://a-b-c-d/ed25519/0h/0h".to_owned())],
+        &[
+            ("baker", &baker, ledger),
+            local("quorate-requests", &requests),
+        ],
     );
     let new = ["consensus", "companion"].map(|role| (role, key(Curve::Bls12_381).0));
     let prepared = new
@@ -205,10 +209,11 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
     bakery.start(&hash).await;
     bakery.start_haproxy();
     bakery.refuses(
-        "quorate key import --file ~tezos/.tezos-client/secret_keys",
+        "quorate key import --file ~tezos/.tezos-client/secret_keys --name baker",
         "new-keys.md",
     );
     for block in shell_blocks(include_str!("../docs/new-keys.md")) {
+        let block = block.replace("=edpk...", &format!("={}", requests.public_key()));
         bakery.paste(&block.replace("YES= ", "YES=--yes "));
         assert!(bakery.attest(1).ends_with(" old"), "{block}");
     }
@@ -222,6 +227,8 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
             bakery.paste(&format!("quorate key prove-possession {hash}"))
         );
     }
+    let stranger = "octez-client import secret key a $QUORATE_URL/$CONSENSUS && octez-client sign message test for a";
+    bakery.refuses(stranger, "no authorized key");
     bakery.paste("echo $CONSENSUS $COMPANION >/chain/keys");
     assert!(bakery.attest(900).ends_with(" quorate"));
 }

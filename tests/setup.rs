@@ -1,6 +1,7 @@
 //! The first conversation with Quorate, and the mistakes in it, on real nodes.
 
 mod later;
+mod shared_key;
 mod site;
 mod terminal;
 mod threats;
@@ -26,6 +27,14 @@ const BAKER: &str = "
 const SECRET: &str = "
     Its secret key (paste it; nothing is shown): «$SECRET»
       This is the right one.";
+
+const REQUESTS: &str = "
+    Your baker signs its requests, so that nobody else gets signatures.
+    On its machine, as its user, create a key for that:
+        octez-client gen keys quorate-requests --unencrypted
+        octez-client show address quorate-requests
+    Its public key (edpk...): «$CLIENT_KEY»
+    Only $CLIENT_HASH may ask for signatures.";
 
 const ENROLL: &str = "
     If another signer uses this key, you get slashed. Is the old one off for good,
@@ -63,7 +72,7 @@ const INVALID: &str = "quorate: this code is not valid any more. On 10.0.0.1, ru
 
 fn waiting(site: &Site) -> Terminal {
     site.run(1, "setup")
-        .play(&[GREETING, BAKER, SECRET, ENROLL, INVITE].concat())
+        .play(&[GREETING, BAKER, SECRET, REQUESTS, ENROLL, INVITE].concat())
 }
 
 fn join_both(site: &Site, line: &str) {
@@ -79,6 +88,7 @@ fn three_commands_make_a_cluster() {
     let site = Site::new();
     let setup = waiting(&site);
     assert!(!site.signs(1, 8_012_370) && site.signs(1, 8_012_371));
+    assert_eq!(site.unsigned_status(8_012_372), "401");
     let line = setup.line();
     join_both(&site, &line);
     setup.play(BOTH).play("«yes»").ends(0, READY);
@@ -132,7 +142,7 @@ fn only_the_question_with_the_mistake_comes_again() {
     let setup = site
         .run(1, "setup")
         .play("Your baker is $BAKER. It signs with this key itself.");
-    let setup = setup.play(SECRET).play(ENROLL).play(INVITE);
+    let setup = setup.play(SECRET).play(REQUESTS).play(ENROLL).play(INVITE);
     let line = setup.line();
     setup.press_ctrl_c();
 
@@ -175,7 +185,7 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
     site.attested(true);
     let setup = site
         .run(1, "setup")
-        .play(&[GREETING, BAKER, SECRET, OTHER_SIGNER, INVITE].concat());
+        .play(&[GREETING, BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat());
     join_both(&site, &setup.line());
     let setup = setup.play(BOTH).play(
         "«yes» n2 and n3 are ready. Now stop your baker, then the old signer for good:
@@ -193,7 +203,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
     let site = Site::new();
     let missing = site.script(1, "setup").unwrap_err();
     assert!(
-        missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --yes"),
+        missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --authorized-key PUBLIC_KEY|none --yes"),
         "{missing}"
     );
     let line = waiting(&site).line();
@@ -202,7 +212,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
         .run(2, "setup --address 10.0.0.2 --name n1")
         .play("... 10.0.0.2.");
     second
-        .play(&[BAKER, SECRET, OTHER_SIGNER, INVITE].concat())
+        .play(&[BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat())
         .press_ctrl_c();
     assert!(
         site.script(3, SCRIPT)
@@ -264,7 +274,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
         The secret key of $COMPANION (paste it; nothing is shown): «$PASTED»
           This is the right one.";
     site.run(1, "setup")
-        .play(&[GREETING, found, ENROLL].concat());
+        .play(&[GREETING, found, REQUESTS, ENROLL].concat());
     for key in [key.public_key(), companion.public_key()] {
         assert!(!site.signs_with(key, 1, 8_012_370) && site.signs_with(key, 1, 8_012_371));
     }
@@ -312,6 +322,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     let setup = site
         .run(1, "setup")
         .play("... consensus key *")
+        .play(REQUESTS)
         .play(ENROLL)
         .play(INVITE);
     for machine in [2, 3] {

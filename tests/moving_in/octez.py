@@ -48,6 +48,16 @@ def call(url: str, body: bytes = b"") -> Any:
         raise OSError(f"{error.code} {error.read().decode()}") from error
 
 
+def sign_request(secret: str, key: str, message: bytes) -> str:
+    """Signs the request for a message with a tz1 key."""
+    with tempfile.TemporaryDirectory() as directory:
+        seed = decode(secret.removeprefix("unencrypted:"), 32)
+        Path(directory, "key").write_bytes(bytes.fromhex("302e020100300506032b657004220420") + seed)
+        Path(directory, "digest").write_bytes(hashlib.blake2b(b"\4\1" + binary(key) + message, digest_size=32).digest())
+        command = "openssl pkeyutl -sign -rawin -keyform DER -inkey key -in digest"
+        return encode(bytes.fromhex("09f5cd8612") + subprocess.check_output(command.split(), cwd=directory))
+
+
 class Wallet:
     """A base directory. It is read once, as a baker does at its start."""
 
@@ -68,16 +78,11 @@ class Wallet:
             new.write_text(json.dumps([{"name": name, "value": value} for name, value in entries.items()], indent=2))
             new.rename(self.directory / file)
 
-    def authenticate(self, allowed: list[str], message: bytes) -> str:
-        names = [name for name, key in self.hashes.items() if key in allowed]
+    def authenticate(self, allowed: list[str], key: str, message: bytes) -> str:
+        names = [name for name, known in self.hashes.items() if known in allowed]
         if not names:
             raise OSError("no authorized key was found in the wallet")
-        with tempfile.TemporaryDirectory() as directory:
-            seed = decode(self.secrets[names[0]].removeprefix("unencrypted:"), 32)
-            Path(directory, "key").write_bytes(bytes.fromhex("302e020100300506032b657004220420") + seed)
-            Path(directory, "digest").write_bytes(hashlib.blake2b(message, digest_size=32).digest())
-            command = "openssl pkeyutl -sign -rawin -keyform DER -inkey key -in digest"
-            return encode(bytes.fromhex("09f5cd8612") + subprocess.check_output(command.split(), cwd=directory))
+        return sign_request(self.secrets[names[0]], key, message)
 
     def sign(self, name: str, message: bytes) -> str:
         """Returns who has signed."""
@@ -86,7 +91,7 @@ class Wallet:
             return "old"
         base, query = locator.rsplit("/", 1)[0], "version=3"
         if allowed := call(f"{base}/authorized_keys").get("authorized_keys"):
-            query += "&authentication=" + self.authenticate(allowed, b"\4\1" + binary(key) + message)
+            query += "&authentication=" + self.authenticate(allowed, key, message)
         assert call(f"{base}/keys/{key}?{query}", message)["signature"]
         return "quorate"
 

@@ -193,6 +193,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         .play("Address of your baker (tz...) [$BAKER]: «$OTHER» It signs with this key itself.");
     let add = add
         .play(&SECRET.replace("$SECRET", "$OTHER_SECRET"))
+        .play("Only $CLIENT_HASH may ask for signatures.")
         .play(ENROLL);
     let question = "Send the secret key of $OTHER to n1 at 10.0.0.1 and n2 at 10.0.0.7? (yes/no):";
     add.play(question).ends(
@@ -258,7 +259,10 @@ fn check_names_the_most_expensive_problem_first_r24() {
         "1. This node is off: ... 2. After a restart, this node cannot sign: ...",
     );
     site.until(1, "check", "n3 (10.0.0.3) does not answer");
+    check_on_the_bakers_machine(&site);
+}
 
+fn check_on_the_bakers_machine(site: &Site) {
     site.script(5, "check http://10.0.0.1:6732/$BAKER").unwrap();
     site.until(5, "check http://10.0.0.1:6732/$OTHER", "not enrolled");
     site.until(5, "check 10.0.0.3:6732", "nothing answers");
@@ -273,4 +277,22 @@ fn check_names_the_most_expensive_problem_first_r24() {
         r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#,
     );
     site.until(5, "check 10.0.0.1:6732", "signs with $BAKER in another way");
+
+    let remote = r#"{ "name": "b", "value": "http://10.0.0.1:6732/$BAKER" }"#;
+    site.write(5, ".tezos-client/secret_keys", &format!("[{remote}]"));
+    site.until(
+        5,
+        "check 10.0.0.1:6732",
+        "has none of the keys that may ask",
+    );
+    let hashes =
+        r#"[{ "name": "b", "value": "$BAKER" }, { "name": "r", "value": "$CLIENT_HASH" }]"#;
+    site.write(5, ".tezos-client/public_key_hashs", hashes);
+    let requests = r#"{ "name": "r", "value": "unencrypted:$CLIENT_SECRET" }"#;
+    site.write(
+        5,
+        ".tezos-client/secret_keys",
+        &format!("[{remote}, {requests}]"),
+    );
+    site.script(5, "check 10.0.0.1:6732").unwrap();
 }

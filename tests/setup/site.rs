@@ -18,7 +18,8 @@ use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tezos::{ChainId, Kind, PublicKey, SecretKey};
+use tezos::authentication::authentication_message;
+use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 
 use super::terminal::{Terminal, real};
 use crate::world::{PATIENCE, directory, level_round, quorate, quoted};
@@ -37,8 +38,7 @@ const NAMES: [(&str, &str); 4] = [
     ("$OTHER", "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN"),
 ];
 
-pub(super) const SCRIPT: &str =
-    "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";
+pub(super) const SCRIPT: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
 
 /// The answers of the octez-node, by the end of their path.
 type Chain = Arc<Mutex<BTreeMap<String, String>>>;
@@ -47,6 +47,8 @@ pub(super) struct Site {
     dir: TempDir,
     pub(super) names: Vec<(&'static str, String)>,
     chain: Chain,
+    /// Signs the requests of the baker.
+    client: SecretKey,
 }
 
 impl Site {
@@ -64,11 +66,20 @@ impl Site {
         let answers = Arc::clone(&chain);
         thread::spawn(move || serve(&listener, &answers));
         let mut names = NAMES.map(|(name, real)| (name, real.to_owned())).to_vec();
+        let client = SecretKey::generate(Curve::Ed25519).unwrap();
         names.extend([
+            ("$CLIENT_KEY", client.public_key().to_string()),
+            ("$CLIENT_HASH", client.public_key().hash().to_string()),
+            ("$CLIENT_SECRET", client.reveal().to_string()),
             ("10.0.0.", network),
             ("$DIR", dir.path().display().to_string()),
         ]);
-        let site = Self { dir, names, chain };
+        let site = Self {
+            dir,
+            names,
+            chain,
+            client,
+        };
         site.chain(
             "is_bootstrapped",
             &json!({ "bootstrapped": true, "sync_state": "synced" }),
@@ -202,21 +213,34 @@ impl Site {
     }
 
     pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
-        let message = quoted(&consensus(
-            key.curve(),
-            Kind::Attestation,
-            ChainId::MAINNET,
-            level_round(level, 0),
-            0,
-        ));
+        let (hash, at) = (key.hash(), level_round(level, 0));
+        let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, 0);
+        let signature = self.client.sign(&authentication_message(&hash, &message));
         let request = format!(
-            "-H content-type:application/json -d '{message}' http://10.0.0.{address}:6732/keys/{}?version=3",
-            key.hash()
+            "-H content-type:application/json -d '{}' 'http://10.0.0.{address}:6732/keys/{hash}?version=3&authentication={signature}'",
+            quoted(&message)
         );
         let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
         let status = self.sh(1, &format!("{curl} {request}")).unwrap();
         assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
         status == "200"
+    }
+
+    /// Returns the status of the response to a request for the baker's key that nobody has signed.
+    pub(super) fn unsigned_status(&self, level: u32) -> String {
+        let message = consensus(
+            Curve::Ed25519,
+            Kind::Attestation,
+            ChainId::MAINNET,
+            level_round(level, 0),
+            0,
+        );
+        let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
+        let request = format!(
+            "--json '{}' http://10.0.0.1:6732/keys/$BAKER",
+            quoted(&message)
+        );
+        self.sh(1, &format!("{curl} {request}")).unwrap()
     }
 
     pub(super) fn kill(&self, machine: u8) {

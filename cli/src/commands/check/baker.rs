@@ -10,6 +10,7 @@ use tezos::PublicKeyHash;
 
 use super::findings::{Cost, Findings};
 use crate::commands::key::old_signer::NO_KEY;
+use crate::commands::key::secret_input;
 use crate::commands::wallets::Wallet;
 
 pub(super) async fn look(findings: &mut Findings, typed: &str) -> Result<(), ExitError> {
@@ -57,6 +58,7 @@ pub(super) async fn look(findings: &mut Findings, typed: &str) -> Result<(), Exi
 async fn keys(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>) {
     let is_enrolled = async |key| matches!(get(&format!("{base}/keys/{key}")).await, Ok((200, _)));
     let (mut asked, mut elsewhere) = (BTreeSet::from_iter(given), Vec::new());
+    let mut users = BTreeSet::new();
     for wallet in Wallet::all()
         .iter()
         .filter(|wallet| wallet.0.to_string_lossy().ends_with("client"))
@@ -77,6 +79,7 @@ async fn keys(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>)
                 value.starts_with("http") && same(value) == same(&format!("{base}/{key}"))
             }) {
                 asked.insert(key);
+                users.insert(wallet.0.clone());
             } else if is_enrolled(key).await {
                 elsewhere.push(format!(
                     "{} signs with {key} in another way.\nIf a baker uses it, you can get slashed. Keep a copy offline, and run as its user:\n  octez-client import secret key {name:?} {base}/{key} --force",
@@ -86,6 +89,7 @@ async fn keys(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>)
         }
     }
     findings.add("no wallet here bypasses Quorate", Cost::Stake, elsewhere);
+    request_keys(findings, base, users.into_iter().map(Wallet)).await;
     let mut unknown = Vec::new();
     for key in &asked {
         if !is_enrolled(*key).await {
@@ -99,6 +103,31 @@ async fn keys(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>)
             unknown,
         );
     }
+}
+
+/// Checks that the wallets which use the cluster can sign their requests, if it demands that.
+async fn request_keys(findings: &mut Findings, base: &str, wallets: impl Iterator<Item = Wallet>) {
+    let listed = get(&format!("{base}/authorized_keys")).await;
+    let Some((_, listed)) = listed
+        .ok()
+        .filter(|(status, body)| *status == 200 && body.contains("tz"))
+    else {
+        return;
+    };
+    let problems = wallets.filter_map(|wallet| {
+        let text = wallet.text("secret_keys").unwrap_or_default();
+        let mut aliases = wallet.aliases().into_iter();
+        let signs = aliases.any(|alias| listed.contains(&alias.value.to_string()) && secret_input::has(&text, &alias.name));
+        (!signs).then(|| format!(
+            "Your baker gets no signatures: {} has none of the keys that may ask for them.\nCreate one there with `octez-client gen keys`, without a password. On a node, run for each key:\n  quorate key edit KEY --authorized-key PUBLIC_KEY",
+            wallet.0.display()
+        ))
+    });
+    findings.add(
+        "no wallet here lacks a key to sign its requests",
+        Cost::RewardsNow,
+        problems,
+    );
 }
 
 /// Splits off the key with which the address in a wallet ends.

@@ -5,7 +5,7 @@ use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use node::octez_node::baker::BakerKey;
 use raft_store::state::KeyRole;
-use tezos::{ChainId, PublicKeyHash};
+use tezos::{ChainId, PublicKey, PublicKeyHash};
 
 use super::talk::{self, remark};
 use crate::commands::output::note;
@@ -15,6 +15,8 @@ use crate::commands::wallets::Wallet;
 pub(super) struct Baker {
     pub(super) address: PublicKeyHash,
     pub(super) keys: Vec<BakerKey>,
+    /// The keys that must sign its requests, once they are known.
+    pub(super) authorized: Vec<PublicKey>,
 }
 
 /// Returns the octez-node of the option, or one that octez uses on this machine.
@@ -82,7 +84,11 @@ impl Baker {
                 })?;
             keys.iter().for_each(|key| remark(&describe(key)));
             (!keys.is_empty())
-                .then_some(Self { address, keys })
+                .then_some(Self {
+                    address,
+                    keys,
+                    authorized: Vec::new(),
+                })
                 .ok_or_else(unknown)
         };
         if let Some(address) = known {

@@ -162,6 +162,12 @@ impl Join {
         if let Some(old) = machine.create(&welcome.members).await? {
             talk::put_aside(&old);
         }
+        if welcome.has_shares {
+            note(&format!(
+                "{} has a share of a key. This machine needs its own, from a new split: see shared-key.md.",
+                welcome.host
+            ));
+        }
         if welcome.has_hsm && !talk::is_script() {
             note(&format!(
                 "{} signs with an HSM. Its PIN stays there.",
@@ -274,7 +280,7 @@ async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError
         (1.., _) => note("Now run the same line on the next machine."),
         (0, false) => note(&format!("Now answer the question on {}.", welcome.host)),
         (0, true) => {
-            // The script continues with a cluster that is ready. A key in an HSM may never come.
+            // The script continues with a cluster that is ready. A key in an HSM may never come, and no share does.
             let has_keys = |status: &Status| {
                 status
                     .nodes
@@ -290,7 +296,9 @@ async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError
                         .all(|node| node.votes && node.status.stays());
                 all_vote
                     && !status.settling
-                    && (welcome.has_hsm || has_keys(status) && status.may_fail > Some(0))
+                    && (welcome.has_hsm
+                        || welcome.has_shares
+                        || has_keys(status) && status.may_fail > Some(0))
             };
             let status = machine.status_when(ADDING, is_ready).await?;
             if !is_ready(&status) {

@@ -12,9 +12,11 @@ use tezos::{PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
 use super::baker::{self, Baker, other_signer};
+use super::requests;
 use super::secrets::Secrets;
 use super::talk::{self, and, number};
-use crate::commands::args::authorized_keys;
+use crate::commands::args::item;
+use crate::commands::key::check::print_missing;
 use crate::commands::key::enroll::MARGIN;
 use crate::commands::machine::{Machine, run};
 use crate::commands::output::note;
@@ -32,9 +34,10 @@ pub(in crate::commands) struct Add {
     pub(super) baker: Option<PublicKeyHash>,
     #[command(flatten)]
     pub(super) secrets: Secrets,
-    /// A key that must sign your baker's requests. May be repeated. Default: those of octez-signer on this machine
-    #[arg(long, value_name = "PUBLIC_KEY")]
-    pub(super) authorized_key: Vec<PublicKey>,
+    /// A key that must sign your baker's requests, or `none`. May be repeated. Default: those of octez-signer on this
+    /// machine, or of the enrolled keys, or a question
+    #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
+    pub(super) authorized_key: Vec<Option<PublicKey>>,
     /// Say yes: no other signer uses the key, and the other machines are yours
     #[arg(long)]
     pub(super) yes: bool,
@@ -53,6 +56,8 @@ impl Add {
             note("There is no key to add. `quorate key list` shows the enrolled ones.");
             return send(machine, &[], self.yes).await;
         }
+        baker.authorized =
+            requests::authorized(machine, &chain, &baker, &self.authorized_key).await?;
         if !self.is_free(&chain, &baker).await? {
             self.wait_until_free("", &chain, &baker).await?;
         }
@@ -122,7 +127,7 @@ impl Add {
         chain: &OctezNode,
         baker: &Baker,
     ) -> Result<(), ExitError> {
-        let authorized = self.authorized(machine, baker).await?;
+        let reports = machine.node()?.keys().await?;
         // A question may have been open for long.
         if let Some(other) = other_signer(chain, &baker.hashes(), self.yes).await? {
             return Err(not_enrolled(&other));
@@ -134,6 +139,7 @@ impl Add {
         for key in keys {
             let policy = match key.role {
                 KeyRole::Baker => "--role baker --operation failing_noop",
+                KeyRole::Consensus if reports.is_shared(key.hash) => "--role consensus",
                 KeyRole::Consensus => "--role consensus --operation failing_noop",
                 KeyRole::Companion => "--role companion",
             };
@@ -142,52 +148,13 @@ impl Add {
                 key.hash
             );
             run(machine.quorate(&words).args(
-                authorized
+                baker
+                    .authorized
                     .iter()
                     .map(|key| format!("--authorized-key={key}")),
             ))?;
         }
         show_first_level(machine, chain, &baker.hashes()).await
-    }
-
-    /// Returns the keys that must sign requests. A new key is as closed as it was, or as the other keys here are.
-    async fn authorized(
-        &self,
-        machine: &Machine,
-        baker: &Baker,
-    ) -> Result<Vec<PublicKey>, ExitError> {
-        let mut keys = self.authorized_key.clone();
-        if keys.is_empty() {
-            let wallets = Wallet::all().into_iter().filter(|wallet| {
-                baker
-                    .keys
-                    .iter()
-                    .any(|key| wallet.name_of(key.hash).is_some())
-            });
-            let old = wallets.filter_map(|wallet| {
-                authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
-            });
-            let policies = machine
-                .node()?
-                .keys()
-                .await?
-                .keys
-                .into_iter()
-                .filter_map(|key| key.enrolled);
-            keys.extend(
-                old.flatten()
-                    .chain(policies.flat_map(|policy| policy.policy.authorized_keys)),
-            );
-            keys.sort_by_key(PublicKey::hash);
-            keys.dedup();
-        }
-        if !keys.is_empty() {
-            note(&format!(
-                "Only {} may ask for signatures.",
-                and(keys.iter().map(PublicKey::hash))
-            ));
-        }
-        Ok(keys)
     }
 }
 
@@ -278,7 +245,13 @@ pub(in crate::commands) async fn send(
         machine.status().await?,
         enabled(machine).await?,
     );
+    let reports = node.keys().await?;
+    let (shared, keys): (Vec<_>, Vec<_>) =
+        keys.into_iter().partition(|key| reports.is_shared(*key));
     let mut failures = Vec::new();
+    if !print_missing(&node, &shared).await {
+        failures.push("no share is ever sent. Import each one on its own node.".to_owned());
+    }
     let (mut lacking, mut wanted) = (Vec::new(), BTreeSet::new());
     for report in node.key_status(&keys).await? {
         let Some(other) = status.nodes.iter().find(|node| node.id == report.node) else {

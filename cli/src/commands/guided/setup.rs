@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use node::exit::{Exit, ExitError};
 use node::invitation::short;
-use node::load_balancers;
 use node::octez_node::OctezNode;
 use raft_store::state::KeyRole;
 
@@ -12,8 +11,10 @@ use super::baker::{self, Baker};
 use super::changes;
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
+use super::next_steps::{show_baker, show_ready};
 use super::place::{self, Place};
 use super::recover;
+use super::requests;
 use super::settings;
 use super::talk::{self, and};
 use crate::commands::cluster::recover::read as read_backups;
@@ -92,6 +93,13 @@ impl Setup {
             (
                 *no_key || !add.secrets.secret_key_file.is_empty(),
                 "--secret-key-file FILE",
+            ),
+            (
+                *no_key
+                    || !self.backup.is_empty()
+                    || !add.authorized_key.is_empty()
+                    || requests::may_be_found(),
+                requests::OPTION,
             ),
             (add.yes, "--yes"),
         ];
@@ -247,7 +255,7 @@ impl Setup {
                 .clone()
                 .any(|policy| !policy.policy.authorized_keys.contains(key))
         };
-        if let Some(key) = add.authorized_key.iter().find(|key| lacks(key)) {
+        if let Some(key) = add.authorized_key.iter().flatten().find(|key| lacks(key)) {
             let what = format!(
                 "your keys are enrolled already. For each, run: quorate key edit KEY --authorized-key {key}"
             );
@@ -279,12 +287,15 @@ impl Setup {
                     "The backup lacks {key}. Run `quorate key add` now."
                 ));
             }
-        } else if add.is_free(&chain, &baker).await? {
-            add.enroll(machine, &chain, &baker).await?;
-        } else {
-            return Ok(Some((chain, baker)));
+            return Ok(None);
         }
-        Ok(None)
+        // Now, because the baker is stopped when the keys are enrolled.
+        baker.authorized =
+            requests::authorized(machine, &chain, &baker, &add.authorized_key).await?;
+        match add.is_free(&chain, &baker).await? {
+            true => add.enroll(machine, &chain, &baker).await.map(|()| None),
+            false => Ok(Some((chain, baker))),
+        }
     }
 
     /// Adds two machines to a single one, and gives them the keys.
@@ -299,6 +310,7 @@ impl Setup {
                 self.add
                     .authorized_key
                     .iter()
+                    .flatten()
                     .map(|key| format!("--authorized-key {key}")),
             );
             let invite = Invite {
@@ -353,44 +365,4 @@ impl Setup {
 async fn bootstrap(machine: &Machine) -> Result<(), ExitError> {
     let member = machine.node()?.status().await?.member;
     run(machine.quorate("cluster bootstrap --single").arg(member)).map(drop)
-}
-
-async fn show_ready(machine: &Machine, count: &str) -> Result<(), ExitError> {
-    let (keys, _) = keys::enabled(machine).await?;
-    let first = match machine.config()?.octez_node {
-        Some(chain) => keys::first_level(machine, &chain, &keys).await,
-        None => None,
-    };
-    let from = first
-        .map(|(level, _)| format!(", and sign from level {level}"))
-        .unwrap_or_default();
-    note(&format!("\nAll {count} machines are ready{from}."));
-    invite::show_summary(machine).await
-}
-
-async fn show_baker(machine: &Machine, when: &str) -> Result<(), ExitError> {
-    let (config, (keys, roles)) = (machine.config()?, keys::enabled(machine).await?);
-    if config.signer.tls.is_some() {
-        note(&format!(
-            "\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."
-        ));
-        return Ok(());
-    }
-    let update = load_balancers::update(&config).join("\n    ");
-    note(&format!(
-        "\n{when} connect your baker. On its machine, as root:\n\n    apt-get install -y haproxy\n    {update}\n"
-    ));
-    if !keys.is_empty() {
-        note("and as the user of your baker, before you start it:\n");
-    }
-    let names = roles.iter().map(|role| {
-        let name = match role {
-            KeyRole::Baker => "baker",
-            KeyRole::Consensus => "consensus",
-            KeyRole::Companion => "companion",
-        };
-        (roles.iter().filter(|other| *other == role).count() == 1).then_some(name)
-    });
-    keys::show_imports(keys.into_iter().zip(names));
-    Ok(())
 }

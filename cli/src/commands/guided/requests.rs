@@ -1,0 +1,113 @@
+//! Finds the keys that must sign the requests of a baker, or asks for one.
+
+use node::exit::ExitError;
+use node::octez_node::OctezNode;
+use tezos::{ChainId, PublicKey};
+
+use super::baker::Baker;
+use super::talk::{self, and};
+use crate::commands::args::{authorized_keys, item};
+use crate::commands::machine::Machine;
+use crate::commands::output::note;
+use crate::commands::wallets::Wallet;
+
+/// What a script must add.
+pub(super) const OPTION: &str = "--authorized-key PUBLIC_KEY|none";
+
+/// Returns whether an octez-signer on this machine has authorized keys, which may spare the question.
+pub(super) fn may_be_found() -> bool {
+    Wallet::all()
+        .iter()
+        .any(|wallet| of_wallet(wallet).is_some())
+}
+
+fn of_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
+    authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
+}
+
+/// Returns the keys that must sign requests. A new key is as closed as it was, or as the other keys here are: octez
+/// gets one list for the whole cluster. For the first key of a cluster, this asks.
+pub(super) async fn authorized(
+    machine: &Machine,
+    chain: &OctezNode,
+    baker: &Baker,
+    given: &[Option<PublicKey>],
+) -> Result<Vec<PublicKey>, ExitError> {
+    let reports = machine.node()?.keys().await?;
+    let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
+    if given.is_empty() && baker.keys.iter().any(|key| reports.is_shared(key.hash)) {
+        keys = reports.bakers;
+    } else if given.is_empty() {
+        let has_key = |wallet: &&Wallet| {
+            baker
+                .keys
+                .iter()
+                .any(|key| wallet.name_of(key.hash).is_some())
+        };
+        keys.extend(
+            Wallet::all()
+                .iter()
+                .filter(has_key)
+                .filter_map(of_wallet)
+                .flatten(),
+        );
+        let mut policies = reports
+            .keys
+            .into_iter()
+            .filter_map(|key| key.enrolled)
+            .peekable();
+        if keys.is_empty() && policies.peek().is_none() {
+            keys.extend(ask(chain, baker).await?);
+        }
+        keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys));
+        keys.sort_by_key(PublicKey::hash);
+        keys.dedup();
+    }
+    keys.iter().try_for_each(|key| check(key, baker))?;
+    note(&match keys.is_empty() {
+        true => "Everybody who reaches a node may ask for signatures.".to_owned(),
+        false => format!(
+            "Only {} may ask for signatures.",
+            and(keys.iter().map(PublicKey::hash))
+        ),
+    });
+    Ok(keys)
+}
+
+/// The secret key is made on the baker's machine, so that no node ever has it.
+async fn ask(chain: &OctezNode, baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
+    if !talk::is_script() {
+        // octez encrypts new keys only on Mainnet, and knows this option only there. A baker cannot type a password.
+        let option = match chain.head().await? {
+            (ChainId::MAINNET, _) => " --unencrypted",
+            _ => "",
+        };
+        note(&format!(
+            "\nYour baker signs its requests, so that nobody else gets signatures.\n\
+             On its machine, as its user, create a key for that:\n\n    \
+             octez-client gen keys quorate-requests{option}\n    \
+             octez-client show address quorate-requests\n"
+        ));
+    }
+    let read = async |text: &str| {
+        let last = text.rsplit([' ', '\t']).next().unwrap_or_default();
+        let key = item(last).map_err(|_other| {
+            ExitError::failed(
+                "Paste the line that begins with \"Public Key\". Type none to let everybody ask.",
+            )
+        })?;
+        key.iter().try_for_each(|key| check(key, baker))?;
+        Ok(key)
+    };
+    talk::ask("Its public key (edpk...)", None, OPTION, read).await
+}
+
+fn check(key: &PublicKey, baker: &Baker) -> Result<(), ExitError> {
+    match baker.address == key.hash() || baker.hashes().contains(&key.hash()) {
+        true => Err(ExitError::failed(format!(
+            "{} is a key of your baker. Create another one to sign its requests.",
+            key.hash()
+        ))),
+        false => Ok(()),
+    }
+}
