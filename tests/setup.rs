@@ -203,7 +203,7 @@ fn setup_on_the_second_machine_enrolls_nothing() {
     let site = Site::new();
     let missing = site.script(1, "setup").unwrap_err();
     assert!(
-        missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --authorized-key PUBLIC_KEY|none --yes"),
+        missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --yes"),
         "{missing}"
     );
     let line = waiting(&site).line();

@@ -99,21 +99,24 @@ fn a_line_works_once_in_its_time_and_for_its_keys_r32() {
 }
 
 #[test]
-fn only_the_operator_can_choose_unsigned_requests() {
+fn an_earlier_script_gets_unsigned_requests_and_a_warning() {
     let site = Site::new();
     let earlier = SCRIPT.replace("--authorized-key $CLIENT_KEY", "");
-    let missing = site.script(1, &earlier).unwrap_err();
-    assert!(
-        missing.contains("Add: --authorized-key PUBLIC_KEY|none"),
-        "{missing}"
-    );
-    assert!(!site.path(1, "node.toml").exists());
+    let warning = "... WARNING: Everybody who reaches a node may ask for signatures. ...";
+    site.run(1, &format!("{earlier} >line")).ends(0, warning);
+    assert_eq!(site.unsigned_status(8_012_371), "200");
+}
+
+#[test]
+fn a_person_can_choose_unsigned_requests() {
+    let site = Site::new();
+    let asking = SCRIPT.replace("--authorized-key $CLIENT_KEY --yes", "");
     let answers = "... Its public key (edpk...): «Hash: $CLIENT_HASH»
           Paste the line that begins with \"Public Key\". Type none to let everybody ask.
         Its public key (edpk...): «Public Key: edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav»
           $BAKER is a key of your baker. Create another one to sign its requests.
         Its public key (edpk...): «none»
-        Everybody who reaches a node may ask for signatures. ... quorate join";
-    site.run(1, &earlier).play(answers);
+        Everybody who reaches a node may ask for signatures. ... (yes/no): «yes» ... quorate join";
+    site.run(1, &asking).play(answers);
     assert_eq!(site.unsigned_status(8_012_371), "200");
 }

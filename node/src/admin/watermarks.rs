@@ -50,6 +50,9 @@ pub struct ExportedKey {
     pub public_key_hash: PublicKeyHash,
     /// The public key.
     pub public_key: PublicKey,
+    /// Whether the running node that wrote this had only a share of it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
     /// Its policy and its watermarks.
     #[serde(flatten)]
     pub enrolled: KeyPolicyReport,
@@ -68,9 +71,13 @@ impl WatermarkExport {
             }
             false => node.state_with_whole_log()?,
         };
+        let mut export = Self::of(&state, applied, cluster, peers);
+        for key in &mut export.keys {
+            key.shared = node.has_only_share(&key.public_key_hash);
+        }
         Some(Self {
             confirmed,
-            ..Self::of(&state, applied, cluster, peers)
+            ..export
         })
     }
 
@@ -85,6 +92,7 @@ impl WatermarkExport {
         let keys = state.keys.iter().map(|(hash, key)| ExportedKey {
             public_key_hash: *hash,
             public_key: key.public_key.clone(),
+            shared: false,
             enrolled: KeyPolicyReport::of(key),
         });
         let votes = |status| matches!(status, NodeStatus::Voter | NodeStatus::Leaving);

@@ -34,8 +34,9 @@ pub(in crate::commands) struct Add {
     pub(super) baker: Option<PublicKeyHash>,
     #[command(flatten)]
     pub(super) secrets: Secrets,
-    /// A key that must sign your baker's requests, or `none`. May be repeated. Default: those of octez-signer on this
-    /// machine, or of the enrolled keys, or a question
+    /// Public key with which your baker signs its requests; create it there with `octez-client gen keys`. With `none`,
+    /// everybody may ask for signatures. May be repeated. Default: those of octez-signer on this machine, or of the
+    /// enrolled keys, or a question (in a script: `none`)
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
     pub(super) authorized_key: Vec<Option<PublicKey>>,
     /// Say yes: no other signer uses the key, and the other machines are yours
@@ -57,7 +58,7 @@ impl Add {
             return send(machine, &[], self.yes).await;
         }
         baker.authorized =
-            requests::authorized(machine, &chain, &baker, &self.authorized_key).await?;
+            requests::authorized(machine, &chain, &baker, (&self.authorized_key, self.yes)).await?;
         if !self.is_free(&chain, &baker).await? {
             self.wait_until_free("", &chain, &baker).await?;
         }

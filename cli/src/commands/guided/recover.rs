@@ -39,6 +39,8 @@ pub(super) async fn leave(
         ));
     }
     let (chain, (keys, _)) = (add.chain(machine).await?, keys::enabled(machine).await?);
+    let reports = machine.node()?.keys().await?;
+    check_not_shared(keys.iter().copied().find(|key| reports.is_shared(*key)))?;
     let check_lost = async || {
         for node in status
             .nodes
@@ -74,6 +76,15 @@ pub(super) async fn leave(
         .arg(data_dir))?;
     machine.create(&[]).await?;
     Ok(chain)
+}
+
+/// Refuses to continue with a shared key. One machine would need all of it, and would send it to the next ones.
+pub(super) fn check_not_shared(shared: Option<tezos::PublicKeyHash>) -> Result<(), ExitError> {
+    shared.map_or(Ok(()), |key| {
+        Err(ExitError::failed(format!(
+            "{UNCHANGED} {key} is shared, so one machine cannot sign with it.\nKeep the whole key offline, and see \"Two nodes are lost\" in shared-key.md."
+        )))
+    })
 }
 
 pub(super) async fn ask_off(nodes: &str, yes: bool) -> Result<(), ExitError> {

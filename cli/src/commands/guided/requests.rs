@@ -11,28 +11,22 @@ use crate::commands::machine::Machine;
 use crate::commands::output::note;
 use crate::commands::wallets::Wallet;
 
-/// What a script must add.
-pub(super) const OPTION: &str = "--authorized-key PUBLIC_KEY|none";
-
-/// Returns whether an octez-signer on this machine has authorized keys, which may spare the question.
-pub(super) fn may_be_found() -> bool {
-    Wallet::all()
-        .iter()
-        .any(|wallet| of_wallet(wallet).is_some())
-}
+const EVERYBODY: &str = "Everybody who reaches a node may ask for signatures.";
 
 fn of_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
     authorized_keys(wallet.0.join("authorized_keys").to_str()?).ok()
 }
 
 /// Returns the keys that must sign requests. A new key is as closed as it was, or as the other keys here are: octez
-/// gets one list for the whole cluster. For the first key of a cluster, this asks.
+/// gets one list for the whole cluster. For the first key of a cluster, this asks a person. Scripts for earlier
+/// versions name none, so they only get a warning.
 pub(super) async fn authorized(
     machine: &Machine,
     chain: &OctezNode,
     baker: &Baker,
-    given: &[Option<PublicKey>],
+    (given, yes): (&[Option<PublicKey>], bool),
 ) -> Result<Vec<PublicKey>, ExitError> {
+    let may_ask = !yes && !talk::is_script();
     let reports = machine.node()?.keys().await?;
     let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
     if given.is_empty() && baker.keys.iter().any(|key| reports.is_shared(key.hash)) {
@@ -56,16 +50,18 @@ pub(super) async fn authorized(
             .into_iter()
             .filter_map(|key| key.enrolled)
             .peekable();
-        if keys.is_empty() && policies.peek().is_none() {
+        if may_ask && keys.is_empty() && policies.peek().is_none() {
             keys.extend(ask(chain, baker).await?);
         }
         keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys));
         keys.sort_by_key(PublicKey::hash);
         keys.dedup();
     }
-    keys.iter().try_for_each(|key| check(key, baker))?;
     note(&match keys.is_empty() {
-        true => "Everybody who reaches a node may ask for signatures.".to_owned(),
+        true if may_ask || !given.is_empty() => EVERYBODY.to_owned(),
+        true => format!(
+            "WARNING: {EVERYBODY}\nSee \"Signed requests\" in threats.md, and `--authorized-key`."
+        ),
         false => format!(
             "Only {} may ask for signatures.",
             and(keys.iter().map(PublicKey::hash))
@@ -76,19 +72,17 @@ pub(super) async fn authorized(
 
 /// The secret key is made on the baker's machine, so that no node ever has it.
 async fn ask(chain: &OctezNode, baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
-    if !talk::is_script() {
-        // octez encrypts new keys only on Mainnet, and knows this option only there. A baker cannot type a password.
-        let option = match chain.head().await? {
-            (ChainId::MAINNET, _) => " --unencrypted",
-            _ => "",
-        };
-        note(&format!(
-            "\nYour baker signs its requests, so that nobody else gets signatures.\n\
+    // octez encrypts new keys only on Mainnet, and knows this option only there. A baker cannot type a password.
+    let option = match chain.head().await? {
+        (ChainId::MAINNET, _) => " --unencrypted",
+        _ => "",
+    };
+    note(&format!(
+        "\nYour baker signs its requests, so that nobody else gets signatures.\n\
              On its machine, as its user, create a key for that:\n\n    \
              octez-client gen keys quorate-requests{option}\n    \
              octez-client show address quorate-requests\n"
-        ));
-    }
+    ));
     let read = async |text: &str| {
         let last = text.rsplit([' ', '\t']).next().unwrap_or_default();
         let key = item(last).map_err(|_other| {
@@ -99,7 +93,13 @@ async fn ask(chain: &OctezNode, baker: &Baker) -> Result<Option<PublicKey>, Exit
         key.iter().try_for_each(|key| check(key, baker))?;
         Ok(key)
     };
-    talk::ask("Its public key (edpk...)", None, OPTION, read).await
+    talk::ask(
+        "Its public key (edpk...)",
+        None,
+        "--authorized-key PUBLIC_KEY",
+        read,
+    )
+    .await
 }
 
 fn check(key: &PublicKey, baker: &Baker) -> Result<(), ExitError> {

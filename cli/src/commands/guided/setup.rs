@@ -41,7 +41,9 @@ type Answers = (OctezNode, Baker);
 impl Setup {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         if !self.backup.is_empty() {
-            read_backups(&self.backup)?;
+            let keys = read_backups(&self.backup)?.keys.into_values();
+            let mut shared = keys.filter(|key| key.shared && key.enrolled.enabled);
+            recover::check_not_shared(shared.next().map(|key| key.public_key_hash))?;
         }
         let was_used = machine.has_node() || settings::is_ours(machine);
         let (answers, has_moved) = match machine.file.exists() {
@@ -93,13 +95,6 @@ impl Setup {
             (
                 *no_key || !add.secrets.secret_key_file.is_empty(),
                 "--secret-key-file FILE",
-            ),
-            (
-                *no_key
-                    || !self.backup.is_empty()
-                    || !add.authorized_key.is_empty()
-                    || requests::may_be_found(),
-                requests::OPTION,
             ),
             (add.yes, "--yes"),
         ];
@@ -291,7 +286,7 @@ impl Setup {
         }
         // Now, because the baker is stopped when the keys are enrolled.
         baker.authorized =
-            requests::authorized(machine, &chain, &baker, &add.authorized_key).await?;
+            requests::authorized(machine, &chain, &baker, (&add.authorized_key, add.yes)).await?;
         match add.is_free(&chain, &baker).await? {
             true => add.enroll(machine, &chain, &baker).await.map(|()| None),
             false => Ok(Some((chain, baker))),
@@ -306,13 +301,10 @@ impl Setup {
             // What the operator must type to continue.
             let mut command = vec!["setup".to_owned()];
             command.extend(self.no_key.then(|| "--no-key".to_owned()));
-            command.extend(
-                self.add
-                    .authorized_key
-                    .iter()
-                    .flatten()
-                    .map(|key| format!("--authorized-key {key}")),
-            );
+            command.extend(self.add.authorized_key.iter().map(|key| match key {
+                Some(key) => format!("--authorized-key {key}"),
+                None => "--authorized-key none".to_owned(),
+            }));
             let invite = Invite {
                 yes,
                 ..Invite::default()
