@@ -1,5 +1,6 @@
 //! Three real nodes sign for a tz4 baker whose keys none of them has.
 
+mod mistakes;
 mod split;
 
 use std::fs;
@@ -295,7 +296,10 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
     let split = Split::run(&world, "split", &["--key", text(&file(&world, 1))]).await;
     fs::copy(file(&world, 1), split.dir.join("whole.key")).unwrap();
     let (whole, check) = (split.whole(&world), ["key", "check"]);
-    split.import(&world, &[1, 2, 3]).await;
+    split.import(&world, &[1, 2]).await;
+    let (stored, said) = split.give(&world, "import", 3, 3).await;
+    assert!(stored && said.contains("cannot vote, stake"), "{said}");
+    assert!(!says(&world, 1, &check, "node 1 can sign").await);
     assert!(
         !says(
             &world,

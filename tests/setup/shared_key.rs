@@ -25,7 +25,7 @@ fn set_baker(site: &Site, machine: u8) {
 
 fn import(site: &Site, machine: u8, file: &str, password: &str) {
     let said = format!(
-        "password of the key: «{password}» * * the share of node {machine} is in ... experimental: ..."
+        "password of this share: «{password}» * * the share of node {machine} is in ... experimental: ..."
     );
     site.run(
         machine,
@@ -51,8 +51,7 @@ fn a_shared_key_is_set_up_and_split_again_for_a_new_node() {
         77,
         &format!("{typed} «ofline» quorate: the passwords differ; nothing was written"),
     );
-    let commands = "... octez-client import public key quorate-consensus *
-        octez-client set consensus key for MY_BAKER to quorate-consensus --consensus-key-pop * ... experimental: ...";
+    let commands = "... octez-client set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
     site.run(5, &format!("{split} >made"))
         .ends(0, &format!("{typed} «offline» {commands}"));
     let made = site.sh(5, "cat made").unwrap();
@@ -70,7 +69,10 @@ fn a_shared_key_is_set_up_and_split_again_for_a_new_node() {
     )
     .unwrap();
     assert!(site.signs_with(&key, 2, 8_012_371));
+    replace_node_3(&site, &key);
+}
 
+fn replace_node_3(site: &Site, key: &PublicKey) {
     site.kill(3);
     site.until(1, "cluster status", "0 of 3 nodes may fail now");
     let invite = site.run(1, "invite n3").play("... Waiting for it.");
@@ -79,13 +81,13 @@ fn a_shared_key_is_set_up_and_split_again_for_a_new_node() {
         "n1 has a share of a key. This machine needs its own, ...",
     );
     invite.ends(1, "... (yes/no): «yes» ... no share is ever sent; ...");
-    assert!(site.signs_with(&key, 4, 8_012_372) && site.key_files(4) == 0);
+    assert!(site.signs_with(key, 4, 8_012_372) && site.key_files(4) == 0);
     site.until(
         1,
         "key check",
         "`quorate key split --key whole.key --nodes 1,2,4`",
     );
-    set_baker(&site, 4);
+    set_baker(site, 4);
     let again = "key split --key consensus/whole.key --nodes 1,2,4 --out again --json >made";
     site.run(5, again)
         .ends(0, "password of the key: «offline» ...");
@@ -94,15 +96,22 @@ fn a_shared_key_is_set_up_and_split_again_for_a_new_node() {
     for (machine, index) in [(4, 2), (2, 1), (1, 0)] {
         let share = &made["shares"][index];
         import(
-            &site,
+            site,
             machine,
             share["file"].as_str().unwrap(),
             share["password"].as_str().unwrap(),
         );
-        assert!(site.signs_with(&key, machine, 8_012_380 - u32::from(machine)));
+        assert!(site.signs_with(key, machine, 8_012_380 - u32::from(machine)));
     }
     site.until(4, "key check", "deleted the old shares on node 1, node 2");
     site.until(4, "cluster status", "1 of 3 nodes may fail now");
+    let old = "key import --file ../5/consensus/node-1.share";
+    site.run(1, old)
+        .ends(1, "... it fits that of node 3, which was removed; ...");
     site.kill(1);
-    assert!(site.signs_with(&key, 4, 8_012_390));
+    assert!(site.signs_with(key, 4, 8_012_390));
+    site.kill(2);
+    site.until(4, "cluster status", "no majority");
+    site.run(4, "setup")
+        .ends(1, "... one machine cannot sign with it. ...");
 }

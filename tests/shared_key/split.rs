@@ -1,7 +1,7 @@
 //! Mistakes with `quorate key split` and with its files. No node runs.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -29,13 +29,24 @@ impl Computer {
         fs::read_to_string(self.0.path().join(name)).unwrap()
     }
 
-    /// Returns the standard output of a command, or its error.
-    fn run(&self, words: &str) -> Result<String, String> {
+    fn output(&self, words: &str) -> Output {
         let mut command = Command::new(quorate());
         command
             .args(["--config", "node.toml"])
             .args(words.split(' '));
-        let output = command.current_dir(self.0.path()).output().unwrap();
+        command.current_dir(self.0.path()).output().unwrap()
+    }
+
+    /// Returns the notes of a command that succeeds.
+    fn said(&self, words: &str) -> String {
+        let output = self.output(words);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Returns the standard output of a command, or its error.
+    fn run(&self, words: &str) -> Result<String, String> {
+        let output = self.output(words);
         match output.status.success() {
             true => Ok(String::from_utf8(output.stdout).unwrap()),
             false => Err(String::from_utf8(output.stderr).unwrap()),
@@ -65,6 +76,7 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
     for (options, why) in [
         ("--nodes 1,2", "three or five nodes"),
         ("--nodes 1,2,2", "named twice"),
+        ("--nodes n1,n2,n3", "use the numbers"),
         ("--nodes 0,1,2", "start with 1"),
         ("--nodes 1,2,3 --threshold 1", "must be a majority"),
         ("--nodes 1,2,3 --threshold 3", "lets one node fail"),
@@ -118,7 +130,9 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     computer.refuses(import, "bakers = ");
     configure(SETTINGS);
     computer.refuses(import, "wrong password");
-    computer.write("typed", password(0));
+    let by_hand = String::from_utf8_lossy(password(0)).to_lowercase();
+    let by_hand = by_hand.replace('-', " ").replace('0', "O");
+    computer.write("typed", by_hand.as_bytes());
 
     let lines: Vec<_> = share.lines().collect();
     let (no_end, no_start) = (
@@ -159,7 +173,17 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
         );
     }
     assert_eq!(stored(), 1);
+    import_beside_a_share(&computer, made["public_key_hash"].as_str().unwrap());
     computer.run("config check").unwrap();
     configure("");
     computer.refuses("config check", "bakers = ");
+}
+
+fn import_beside_a_share(computer: &Computer, hash: &str) {
+    computer.refuses("key import --file split/whole.key", "no online machine");
+    let new_password = computer.said(&format!("key import --file data/keys/{hash}.share"));
+    assert!(!new_password.contains("delete"), "{new_password}");
+    let other = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
+    computer.write("other", format!(r#"{{"secret":"{}"}}"#, *other).as_bytes());
+    computer.run("key import --file other").unwrap();
 }

@@ -63,14 +63,13 @@ impl ShareFile {
     /// Returns whether a text is a share file, or a piece of one. Its secret looks like a whole key.
     #[must_use]
     pub fn is_in(text: &str) -> bool {
-        let is_wallet = text.contains("\"value\"");
-        let fields = ["coefficients", "holder", "possession", "secret"];
-        let is_field = |field| {
+        let has = |field| {
             ['"', '”']
                 .iter()
                 .any(|end| text.contains(&format!("{field}{end}:")))
         };
-        !is_wallet && fields.into_iter().any(is_field)
+        let is_last_line = has("secret") && text.contains("BLesk") && !has("value");
+        has("coefficients") || has("possession") || is_last_line
     }
 
     /// Reads the text of a share file.

@@ -82,9 +82,7 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
     if let Some(replica) = cluster.replica() {
         let state = replica.state();
         for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {
-            let holding = keyring
-                .holding(hash)
-                .filter(|_| keyring.shares(hash).is_ok());
+            let holding = keyring.usable_holding(hash, &key.policy);
             let can_sign = match holding.as_ref().filter(|holding| !holding.has_whole_key) {
                 Some(holding) => view.has_partners(hash, holding),
                 None => keyring.signer(hash, key.policy.signatures).is_ok(),

@@ -170,7 +170,7 @@ fn nodes(findings: &mut Findings, status: &Status) {
         silent.chain(single),
     );
     let lacking = status.nodes.iter().filter(|node| node.role != "unknown" && node.can_sign.values().any(|can| !can)).map(|node| {
-        format!("{} cannot sign with every key; `quorate key check` says why.\nIf it lacks one, run on a node that has it:\n  quorate key send", node.name)
+        format!("{} cannot sign with every key; `quorate key check` says why.\nIf it lacks a key that is not shared, run on a node that has it:\n  quorate key send", node.name)
     });
     findings.add(
         "these nodes can sign with every key",

@@ -112,21 +112,27 @@ async fn rows(
 ) -> Result<Vec<Row>, ExitError> {
     // A node that has just started does not reach the others yet.
     let status = settled(node).await?;
-    let (statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
-    let (statuses, mut shares) = match shares {
+    let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
+    let mut shares = match shares {
         // The node has not restarted since the package was installed.
-        Err(_unknown) if status.version != env!("CARGO_PKG_VERSION") => {
-            (statuses?, BTreeMap::new())
-        }
-        shares => (statuses?, shares?),
+        Err(_unknown) if status.version != env!("CARGO_PKG_VERSION") => BTreeMap::new(),
+        shares => shares?,
     };
-    let mut holdings = shares
-        .values()
-        .flatten()
-        .flat_map(|node| node.holdings.values());
-    if delete_old && holdings.any(|holding| !holding.old().is_empty()) {
+    let holdings = shares.values().flatten().flat_map(|node| &node.holdings);
+    let with_old = holdings.filter(|(_, holding)| delete_old && !holding.old().is_empty());
+    let with_old: BTreeSet<_> = with_old.map(|(key, _)| *key).collect();
+    let mut keys = keys.to_vec();
+    if !with_old.is_empty() {
+        // Old shares are a danger also while their key is disabled.
+        let more: Vec<_> = with_old
+            .into_iter()
+            .filter(|key| !keys.contains(key))
+            .collect();
+        keys.extend(more);
         shares = node.shares(true).await?;
+        statuses = node.key_status(&keys).await;
     }
+    let statuses = statuses?;
     let shares = shares
         .into_iter()
         .filter_map(|(id, node)| Some((id, node.ok()?)));
@@ -176,7 +182,9 @@ impl Row {
             if node.deleted.contains(&self.key) {
                 self.deleted_old_shares.insert(*id);
             }
-            if shared.can_sign(*id) == Some(false) {
+            if shared.has_whole_key(*id) {
+                *can_sign = can_sign.map(|_| true);
+            } else if shared.can_sign(*id) == Some(false) {
                 *can_sign = can_sign.map(|_| false);
             }
             // An error in the configuration of a node with a share comes first.

@@ -20,6 +20,7 @@ use super::change::warn_of_losses;
 use super::check;
 use super::imported::{self, WatermarkSource};
 use super::old_signer::{self, OldSigner};
+use super::shares::EXPERIMENTAL;
 use super::signer_files::now;
 use crate::keys_file::plan::Step;
 use crate::keys_file::{self, warnings};
@@ -109,6 +110,9 @@ impl Args {
                 );
             }
             let steps: Vec<_> = enrollments.iter().cloned().map(Step::enroll).collect();
+            if keys.iter().any(|key| reports.is_shared(*key)) {
+                output::note(EXPERIMENTAL);
+            }
             self.confirm(&node, &reports, &steps).await?;
             let mut committed = Vec::new();
             for step in steps {

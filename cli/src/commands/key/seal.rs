@@ -63,6 +63,7 @@ impl Seal {
                 return share_import::store(&config, dir, share, None, self.json);
             }
         };
+        share_import::check_not_shared(&config, &secret)?;
         with_token(&config, source, async |token| {
             store(dir, token, sealing_key, &secret).await
         })?;

@@ -80,6 +80,7 @@ impl Import {
         let (dir, password) = key_files(keystore, &self.name, false)?;
         let share = match self.secret.read_any(Some(password))? {
             Input::Key(secret) => {
+                share_import::check_not_shared(&config, &secret)?;
                 return write(&config, (dir, password), &secret, false, self.json);
             }
             Input::Share(share) => *share,

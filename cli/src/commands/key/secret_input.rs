@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use node::config::PasswordSource;
 use node::input;
+use node::invitation::Code;
 use node::keys::password::{Password, read_passwords};
 use node::keys::share_file::{Locked, ShareFile};
 use tezos::{DecryptError, EncryptedSecretKey, PublicKeyHash, SecretKey};
@@ -139,7 +140,7 @@ impl SecretInput {
                 "this share is sealed by an HSM; use the file that `quorate key split` has written";
             return Err(ExitError::failed(what));
         };
-        let secret = self.decrypt(encrypted, own)?;
+        let secret = self.decrypt(encrypted, own, "this share")?;
         share.check(&secret).map_err(damaged_share)?;
         Ok(secret)
     }
@@ -152,7 +153,7 @@ impl SecretInput {
         let secret = secret_text::find(text, name.as_deref());
         match secret.map_err(|error| ExitError::failed(format!("no secret key: {error}")))? {
             Secret::Plain(secret) => Ok(secret),
-            Secret::Encrypted(encrypted) => self.decrypt(&encrypted, own),
+            Secret::Encrypted(encrypted) => self.decrypt(&encrypted, own, "the key"),
         }
     }
 
@@ -169,7 +170,7 @@ impl SecretInput {
                 Secret::Encrypted(encrypted) => {
                     let mut input = Self::of(None, None, password_file.map(Path::to_owned));
                     input.open()?;
-                    input.decrypt(&encrypted, None)?
+                    input.decrypt(&encrypted, None, "the key")?
                 }
             };
             match secret.public_key().hash() {
@@ -232,6 +233,7 @@ impl SecretInput {
         &self,
         encrypted: &EncryptedSecretKey,
         own: Option<&PasswordSource>,
+        name: &str,
     ) -> Result<SecretKey, ExitError> {
         // octez encrypts a key also if the password is empty.
         let mut passwords = vec![Password::new(b"")];
@@ -254,7 +256,7 @@ impl SecretInput {
             if opened.is_ok() {
                 break;
             }
-            passwords = vec![output::password("password of the key: ")?];
+            passwords = vec![output::password(&format!("password of {name}: "))?];
             opened = open_with(encrypted, &passwords);
         }
         opened.map_err(|error| {
@@ -267,6 +269,9 @@ impl SecretInput {
                 ),
                 (Some(path), Some(what)) => {
                     format!("a password in {} has {what}; remove that", path.display())
+                }
+                (None, _) if tries > 0 => {
+                    format!("run the command again, with the password of {name}")
                 }
                 (None, _) => "use `--password-file` or `--ask-password`".to_owned(),
             };
@@ -317,6 +322,11 @@ fn open_with(
     for password in passwords {
         if opened.is_err() {
             opened = password.open(encrypted);
+        }
+        // The password of a share is copied by hand, so its case and dashes do not matter.
+        let text = str::from_utf8(password.as_bytes()).unwrap_or_default();
+        if let (Err(_), Ok(code)) = (&opened, text.parse::<Code>()) {
+            opened = Password::new(Zeroizing::new(code.to_string()).as_bytes()).open(encrypted);
         }
     }
     opened

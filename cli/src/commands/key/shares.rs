@@ -7,8 +7,8 @@ use node::cluster::NodeShares;
 use node::keys::share::{Holding, ShareReport, split_again};
 use tezos::PublicKeyHash;
 
-/// What each command about shares says.
-pub(super) const EXPERIMENTAL: &str = "shared keys are experimental: no cryptographer outside the project has reviewed them; see docs/shared-key.md";
+/// What the commands say that create, store and enroll a shared key.
+pub(super) const EXPERIMENTAL: &str = "shared keys are experimental: no cryptographer outside the project has reviewed them; see shared-key.md";
 
 /// The shares of one key, on the nodes that have responded.
 pub(super) struct SharedKey<'a> {
@@ -51,14 +51,18 @@ impl<'a> SharedKey<'a> {
         self.nodes.get(&node)?.holdings.get(&self.key)
     }
 
-    /// Returns whether a node has the whole key, or a share that fits those of enough others.
+    /// Returns whether a node has a share that fits those of enough others.
     pub(super) fn can_sign(&self, node: u64) -> Option<bool> {
         let holding = self.holding(node)?;
         let signs = |share: &ShareReport| {
             let has = |id: &&u64| self.holding(**id).is_some_and(|it| it.has(**id, share.id));
             share.holder == node && share.holders.iter().filter(has).count() >= share.threshold
         };
-        Some(holding.has_whole_key || holding.shares.iter().any(signs))
+        Some(holding.shares.iter().any(signs))
+    }
+
+    pub(super) fn has_whole_key(&self, node: u64) -> bool {
+        self.holding(node).is_some_and(|it| it.has_whole_key)
     }
 
     pub(super) fn has_own_share(&self, node: u64) -> bool {
@@ -87,9 +91,15 @@ impl<'a> SharedKey<'a> {
         Some(if !newest.holders.contains(&node) {
             format!("the key is not split for this node; {}", split())
         } else if last != Some((newest.id, node)) {
+            let others = self
+                .nodes
+                .keys()
+                .filter(|id| has_newest(id) && **id != node);
+            let others: Vec<_> = others.map(|id| format!("node {id}")).collect();
             format!(
-                "it lacks the newest share (id {:.8}); run `quorate key import --file node-{node}.share` there",
-                newest.id.to_string()
+                "it lacks the newest share, of the split that was imported last on {}; run `quorate key import --file \
+                 node-{node}.share --ask-password` there",
+                others.join(", ")
             )
         } else if !newest.holders.is_subset(self.members) {
             format!(

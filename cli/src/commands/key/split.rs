@@ -21,7 +21,7 @@ use super::shares::EXPERIMENTAL;
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Split {
     /// Ids of the three or five nodes, as `quorate cluster status` shows them
-    #[arg(long, required = true, value_delimiter = ',', value_name = "ID,ID,ID")]
+    #[arg(long, required = true, value_delimiter = ',', value_name = "ID,ID,ID", value_parser = node_id)]
     nodes: Vec<u64>,
     /// How many nodes must sign. Default: a majority
     #[arg(long, value_name = "N")]
@@ -157,10 +157,11 @@ impl Split {
         );
         output::note(&match &made.whole_key_file {
             Some(file) => format!(
-                "{} has the whole key, under your password. Keep it offline: you need it to replace a node.\n",
+                "This is a new key. {} has all of it, under your password. Keep it offline: you need it to replace a node.\n",
                 file.display()
             ),
-            None => "When all nodes have their shares, `quorate key check` deletes the old ones.\n"
+            None => "Keep the whole key offline: you need it to replace a node. When all nodes have their shares, run\n\
+                     `quorate key check`. It deletes old shares, and says what else is left to do.\n"
                 .to_owned(),
         });
         let role = match self.role {
@@ -168,10 +169,10 @@ impl Split {
             None | Some(Role::Consensus) => "consensus",
             Some(Role::Companion) => "companion",
         };
+        // Not a name in the wallet: for a remote key, octez stores whichever public key a node sends.
         output::note(&format!(
             "When the cluster can sign with it, register it with your manager key:\n\n    \
-             octez-client import public key quorate-{role} unencrypted:{public_key}\n    \
-             octez-client set {role} key for MY_BAKER to quorate-{role} --{role}-key-pop {proof}\n"
+             octez-client set {role} key for MY_BAKER to text:unencrypted:{public_key} --{role}-key-pop {proof}\n"
         ));
         if role == "consensus" && self.key.is_none() {
             output::note(
@@ -179,6 +180,11 @@ impl Split {
             );
         }
     }
+}
+
+fn node_id(text: &str) -> Result<u64, &'static str> {
+    let id = text.trim().parse();
+    id.map_err(|_other| "use the numbers of the nodes, as in `--nodes 1,2,3`; see `quorate cluster status`")
 }
 
 fn invalid(error: SharingError) -> ExitError {

@@ -66,6 +66,14 @@ impl Keyring {
         }
     }
 
+    /// Returns what this node has of a key, if any request could pass both this policy and `bakers`.
+    pub fn usable_holding(&self, key: &PublicKeyHash, policy: &Policy) -> Option<Holding> {
+        let authorized = &policy.authorized_keys;
+        let fits = authorized.is_empty() || authorized.iter().any(|one| self.bakers.contains(one));
+        self.holding(key)
+            .filter(|_| fits && self.shares(key).is_ok())
+    }
+
     /// Checks that the requests which octez signs for this policy are those that the shares sign.
     pub(super) fn check_shared(
         &self,
@@ -93,8 +101,8 @@ impl Keyring {
         let edit = format!("`quorate key edit {key}{}`", options.collect::<String>());
         match authorized.iter().find(|one| !self.bakers.contains(one)) {
             Some(other) => Err(SignError::new(format!(
-                "the authorized key {other} is not in `bakers` of this node. If your baker has that key, add it to \
-                 node.toml, and restart the node. Otherwise run {edit}"
+                "the authorized key {other} is not in `bakers` of this node. If your baker has that key, write it \
+                 into node.toml there, and restart the node. Only if your baker has the keys of `bakers`, run {edit}"
             ))),
             None if authorized.is_empty() => Err(SignError::new(format!(
                 "the key has no authorized key, so octez does not sign its requests; run {edit}"
