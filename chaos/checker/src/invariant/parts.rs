@@ -19,6 +19,8 @@ type Made<'c> = BTreeMap<(WatermarkKey<'c>, LevelRound), (MessageId, usize)>;
 #[derive(Default)]
 pub(super) struct Parts<'c> {
     made: BTreeMap<u64, Made<'c>>,
+    /// The line of the last start of each node.
+    boots: BTreeMap<u64, usize>,
     traitors: BTreeSet<u64>,
     has_parts: bool,
 }
@@ -32,10 +34,7 @@ impl<'c> Check<'c> for Parts<'c> {
     ) {
         match (parsed.event, history.message(parsed)) {
             (Event::Traitor { node }, _) => drop(self.traitors.insert(*node)),
-            // A traitor can replace the last entries of a node that has restarted, because they are not applied yet.
-            (Event::Boot { node, .. }, _) if !self.traitors.is_empty() => {
-                drop(self.made.remove(node))
-            }
+            (Event::Boot { node, .. }, _) => drop(self.boots.insert(*node, parsed.line)),
             (Event::Part { node, .. }, _) if self.traitors.contains(node) => {}
             (Event::Part { node, .. }, Some((id, message))) => {
                 self.has_parts = true;
@@ -47,6 +46,10 @@ impl<'c> Check<'c> for Parts<'c> {
                     return;
                 };
                 let made = self.made.entry(*node).or_default();
+                // A traitor can replace the last entries of a node that has restarted, because they are not applied yet.
+                if let Some(boot) = self.boots.get(node).filter(|_| !self.traitors.is_empty()) {
+                    made.retain(|_, (_, line)| *line > *boot);
+                }
                 let (first, line) = *made.entry((key, level_round)).or_insert((id, parsed.line));
                 if first != id {
                     let text = format!(

@@ -60,6 +60,32 @@ fn a_node_makes_parts_for_one_message_in_each_round() {
 }
 
 #[test]
+fn only_a_restart_lets_a_traitor_get_a_second_part() {
+    let after = |events: &[&Event]| {
+        let (mut world, [_, second], _) = asked();
+        for event in events {
+            world.say((*event).clone());
+        }
+        part(&mut world, 2, second);
+        world.result()
+    };
+    let (traitor, boot) = (
+        Event::Traitor { node: 1 },
+        Event::Boot {
+            node: 2,
+            counter: 7,
+        },
+    );
+    rejected(
+        &after(&[&traitor]),
+        Invariant::I22,
+        "parts for two messages",
+    );
+    accepted(&after(&[&traitor, &boot]));
+    accepted(&after(&[&boot, &traitor]));
+}
+
+#[test]
 fn a_part_needs_a_request_for_a_consensus_message() {
     let (mut world, ..) = asked();
     let later = Message::attestation(6, 1);
