@@ -29,16 +29,13 @@ pub struct NodeShares {
 
 /// Returns how many of these nodes may fail while the others sign with a key; `None` if they cannot sign with it.
 pub(super) fn spare(key: &PublicKeyHash, nodes: &BTreeMap<u64, Capabilities>) -> Option<usize> {
-    let holdings = nodes
-        .iter()
-        .filter_map(|(id, node)| Some((*id, node.shares.get(key)?)));
-    let shares = holdings.clone().flat_map(|(_, holding)| &holding.shares);
-    let with_shares = shares.filter_map(|share| {
-        let holders = holdings
-            .clone()
-            .filter(|(id, holding)| holding.has(*id, share.id));
-        holders.count().checked_sub(share.threshold)
-    });
+    let holding = |id| nodes.get(&id)?.shares.get(key);
+    let shares = nodes
+        .keys()
+        .filter_map(|id| holding(*id))
+        .flat_map(|it| &it.shares);
+    let with_shares = shares
+        .filter_map(|share| share.spare(|id| holding(id).is_some_and(|it| it.has(id, share.id))));
     let whole = nodes.values().filter(|node| node.has_whole_key(key));
     with_shares.max().max(whole.count().checked_sub(1))
 }
@@ -61,9 +58,7 @@ impl View {
             .shares
             .iter()
             .filter(|share| self.me == Some(share.holder));
-        shares.any(|share| {
-            share.holders.iter().filter(|id| helps(**id, share)).count() >= share.threshold
-        })
+        shares.any(|share| share.spare(|id| helps(id, share)).is_some())
     }
 }
 

@@ -143,6 +143,12 @@ impl ShareReport {
             holder,
         }
     }
+
+    /// Returns how many of the holders that take part may fail, or `None` if they are too few to sign.
+    pub fn spare(&self, takes_part: impl Fn(u64) -> bool) -> Option<usize> {
+        let holders = self.holders.iter().filter(|id| takes_part(**id));
+        holders.count().checked_sub(self.threshold)
+    }
 }
 
 /// Says who can sign.

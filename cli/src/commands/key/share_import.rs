@@ -91,7 +91,7 @@ pub(super) fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<()
     stored(config, key)?.last().map_or(Ok(()), |(path, _)| {
         Err(ExitError::failed(format!(
             "this is the whole key of {key}, which no online machine should have; nothing was stored. Delete the file \
-             here, and register a new key if somebody may have read it. To stop sharing the key, first delete {}",
+             here, and register a new key if a thief may have read it. To stop sharing the key, first delete {}",
             path.display()
         )))
     })

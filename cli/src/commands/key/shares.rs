@@ -55,8 +55,8 @@ impl<'a> SharedKey<'a> {
     pub(super) fn can_sign(&self, node: u64) -> Option<bool> {
         let holding = self.holding(node)?;
         let signs = |share: &ShareReport| {
-            let has = |id: &&u64| self.holding(**id).is_some_and(|it| it.has(**id, share.id));
-            share.holder == node && share.holders.iter().filter(has).count() >= share.threshold
+            let has = |id| self.holding(id).is_some_and(|it| it.has(id, share.id));
+            share.holder == node && share.spare(has).is_some()
         };
         Some(holding.shares.iter().any(signs))
     }
