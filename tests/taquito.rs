@@ -1,16 +1,19 @@
-//! Tests the cluster with the remote signer client of taquito, from npm.
+//! Tests the cluster with the remote signer client of taquito, from npm, and checks the cases that
+//! taquito makes for the tests of `tezos` and `checker`.
 
-use std::fs;
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::fs::{self, File};
+use std::io::{Seek as _, Write as _};
+use std::path::Path;
+use std::process::Command;
 
 use serde::Deserialize;
-use tezos::{Curve, SecretKey, Signature};
+use tempfile::TempDir;
+use tezos::{Curve, Digest, SecretKey, Signature};
 
 use crate::world::{World, attestation};
 
-const SOURCES: [&str; 3] = ["package.json", "package-lock.json", "sign.mjs"];
+const PACKAGES: [&str; 2] = ["package.json", "package-lock.json"];
+const SCRIPTS: [&str; 4] = ["sign.mjs", "cases.mjs", "octez.mjs", "chains.json"];
 
 #[derive(Deserialize)]
 struct Signed {
@@ -51,9 +54,16 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
     let asked = serde_json::json!({
         "urls": urls, "keys": keys, "unknown": stranger.public_key().hash(),
     });
-    let said = tokio::task::spawn_blocking(move || sign(&directory, &asked.to_string()))
-        .await
-        .unwrap();
+    let said = tokio::task::spawn_blocking(move || {
+        run(
+            directory.path(),
+            "60",
+            &["node", "sign.mjs"],
+            &asked.to_string(),
+        )
+    })
+    .await
+    .unwrap();
 
     let signed: Vec<Signed> = serde_json::from_str(&said).unwrap();
     assert_eq!(signed.len(), 6);
@@ -73,55 +83,57 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
     }
 }
 
-/// Installs the script and the npm packages of its lock file. Later runs use them again.
-fn installed() -> PathBuf {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("taquito");
-    fs::create_dir_all(&directory).unwrap();
-    let lock = directory.join("package-lock.json");
-    let same = fs::read(&lock).ok() == fs::read(source.join("package-lock.json")).ok();
-    let done = directory.join("installed");
-    if same && done.exists() {
-        fs::copy(source.join("sign.mjs"), directory.join("sign.mjs")).unwrap();
-        return directory;
-    }
-    fs::remove_file(&done).ok();
-    for file in SOURCES {
-        fs::copy(source.join(file), directory.join(file)).unwrap();
-    }
-    let output = Command::new("npm")
-        .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"])
-        .current_dir(&directory)
-        .output()
-        .expect("npm is missing; deploy/prerequisites.sh test installs it");
+#[test]
+fn taquito_makes_the_committed_cases() {
+    let made = run(installed().path(), "120", &["node", "cases.mjs"], "");
     assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
+        made == include_str!("taquito/cases.json"),
+        "cases.mjs does not print cases.json; write it again, as tests/taquito/README.md says"
     );
-    fs::File::create(done).unwrap();
+}
+
+/// Returns a new directory with the scripts. Node.js finds the npm packages in its parent, where
+/// they are installed once for each lock file.
+fn installed() -> TempDir {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
+    let version = Digest::of(include_bytes!("taquito/package-lock.json"));
+    let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("taquito-{version}"));
+    fs::create_dir_all(&packages).unwrap();
+    // Tests in other processes wait here, at most until the deadline of npm.
+    let lock = File::create(packages.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let done = packages.join("installed");
+    if !done.exists() {
+        for file in PACKAGES {
+            fs::copy(source.join(file), packages.join(file)).unwrap();
+        }
+        let npm = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"];
+        run(&packages, "300", &npm, "");
+        File::create(done).unwrap();
+    }
+    let directory = TempDir::new_in(&packages).unwrap();
+    for file in SCRIPTS {
+        fs::copy(source.join(file), directory.path().join(file)).unwrap();
+    }
     directory
 }
 
-fn sign(directory: &Path, asked: &str) -> String {
-    let mut script = Command::new("node")
-        .arg("sign.mjs")
+/// Runs a command for at most `seconds`, and returns its output.
+fn run(directory: &Path, seconds: &str, command: &[&str], input: &str) -> String {
+    let mut stdin = tempfile::tempfile().unwrap();
+    stdin.write_all(input.as_bytes()).unwrap();
+    stdin.rewind().unwrap();
+    // With `--foreground`, the command stays in the process group of the test, and ends with it.
+    let output = Command::new("timeout")
+        .args(["--foreground", "--verbose", "--kill-after=5", seconds])
+        .args(command)
         .current_dir(directory)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("node is missing; deploy/prerequisites.sh test installs it");
-    script
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(asked.as_bytes())
+        .stdin(stdin)
+        .output()
         .unwrap();
-    let output = script.wait_with_output().unwrap();
     assert!(
         output.status.success(),
-        "{}",
+        "{command:?} failed (`deploy/prerequisites.sh test` installs Node.js and npm): {}",
         String::from_utf8_lossy(&output.stderr)
     );
     String::from_utf8(output.stdout).unwrap()
