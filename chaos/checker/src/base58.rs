@@ -77,8 +77,8 @@ mod tests {
     #[test]
     fn a_wrong_letter_makes_a_text_invalid() {
         let forms = [(EDPK, ())];
-        let right = "edpkuhmrbunxumoiVdQuxBZUPMmwkPt7yLtY5Qnua3VJVTLWr3vXXa";
-        let wrong = "edpkuhmrbunxumoiVdQuxBZUPMmwkPt7yLtY5Qnua3VJVTLWr3vXXb";
+        let right = "edpkvRhA1pR2GU3UtUy7qkUj4ZHae6Mv84khijPVhrHXiFAg9raMFD";
+        let wrong = "edpkvRhA1pR2GU3UtUy7qkUj4ZHae6Mv84khijPVhrHXiFAg9raMFa";
         assert_eq!(read(right, &forms).map(|(bytes, ())| bytes.len()), Some(32));
         assert_eq!(read(wrong, &forms), None);
         assert_eq!(read(right, &[(SPPK, ())]), None);

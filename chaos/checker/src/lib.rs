@@ -16,6 +16,8 @@
 )]
 
 mod base58;
+#[cfg(test)]
+mod cases;
 mod figures;
 mod file;
 mod findings;
@@ -27,8 +29,6 @@ mod parsed;
 mod result;
 mod signature;
 mod strict;
-#[cfg(test)]
-mod vectors;
 
 pub use figures::{FaultImpact, Figures, Gap};
 pub use file::{ReadError, read, read_file};

@@ -218,63 +218,72 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use crate::vectors;
+    use crate::cases;
 
     #[derive(Deserialize)]
-    struct Vector {
-        bytes: String,
-        key: String,
+    struct Case {
+        message_hex: String,
+        tag: Option<u8>,
         kind: Kind,
         chain: String,
         level: i64,
         round: i64,
     }
 
-    fn vectors() -> Vec<(Vec<u8>, Vector)> {
-        let all: Vec<Vector> = vectors::of("read");
+    impl Case {
+        fn key(&self) -> &'static str {
+            match self.tag {
+                Some(40 | 41) => "tz4",
+                _ => "tz1",
+            }
+        }
+    }
+
+    fn messages() -> Vec<(Vec<u8>, Case)> {
+        let all: Vec<Case> = cases::of("consensus");
         assert!(all.len() > 10);
-        let read = |vector: Vector| (hex::decode(&vector.bytes).unwrap(), vector);
+        let read = |case: Case| (hex::decode(&case.message_hex).unwrap(), case);
         all.into_iter().map(read).collect()
     }
 
     #[test]
     fn every_message_format_is_decoded() {
-        for (bytes, vector) in vectors() {
+        for (bytes, case) in messages() {
             let expected = Content::Consensus {
-                kind: vector.kind,
-                chain: vector.chain,
+                kind: case.kind,
+                chain: case.chain.clone(),
                 level_round: LevelRound {
-                    level: vector.level,
-                    round: vector.round,
+                    level: case.level,
+                    round: case.round,
                 },
             };
             assert_eq!(
-                Content::read(&bytes, &vector.key),
+                Content::read(&bytes, case.key()),
                 expected,
                 "{}",
-                vector.bytes
+                case.message_hex
             );
         }
     }
 
     #[test]
     fn a_message_of_the_wrong_length_is_invalid() {
-        for (bytes, vector) in vectors() {
+        for (bytes, case) in messages() {
             for length in 0..bytes.len() {
-                let cut = Content::read(&bytes[..length], &vector.key);
+                let cut = Content::read(&bytes[..length], case.key());
                 assert!(matches!(cut, Content::Unreadable(_)), "{length}: {cut:?}");
             }
             let mut long = bytes.clone();
             long.push(1);
-            let long = Content::read(&long, &vector.key);
+            let long = Content::read(&long, case.key());
             assert_eq!(long, Content::Unreadable("it has additional bytes"));
         }
     }
 
     #[test]
     fn an_attestation_for_another_type_of_key_is_invalid() {
-        for (bytes, vector) in vectors() {
-            let other = if vector.key == "tz4" { "tz1" } else { "tz4" };
+        for (bytes, case) in messages() {
+            let other = if case.key() == "tz4" { "tz1" } else { "tz4" };
             match Content::read(&bytes, other) {
                 // Blocks have the same format for all keys.
                 Content::Consensus { kind, .. } => assert_eq!(kind, Kind::Block),

@@ -114,20 +114,20 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use crate::vectors;
+    use crate::cases;
 
     #[derive(Deserialize)]
     struct Signed {
-        key: String,
+        public_key_hash: String,
         public_key: String,
-        bytes: String,
+        message_hex: String,
         signature: String,
     }
 
     #[derive(Deserialize)]
     struct Twins {
         public_key: String,
-        bytes: String,
+        message_hex: String,
         low: String,
         high: String,
         high_verifies: bool,
@@ -140,15 +140,19 @@ mod tests {
     #[test]
     fn signatures_of_every_curve_are_verified() {
         let mut curves = std::collections::BTreeSet::new();
-        for vector in vectors::of::<Signed>("sign") {
-            let key = PublicKey::read(&vector.public_key).unwrap();
-            assert!(key.hashes_to(&vector.key), "{}", vector.key);
+        for case in cases::of::<Signed>("signatures") {
+            let key = PublicKey::read(&case.public_key).unwrap();
+            assert!(
+                key.hashes_to(&case.public_key_hash),
+                "{}",
+                case.public_key_hash
+            );
             assert!(!key.hashes_to("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSy"));
-            let message = bytes(&vector.bytes);
-            let Signature::Bytes(mut signature) = read(&vector.signature) else {
-                panic!("{} is a signature", vector.signature);
+            let message = bytes(&case.message_hex);
+            let Signature::Bytes(mut signature) = read(&case.signature) else {
+                panic!("{} is a signature", case.signature);
             };
-            assert!(key.verifies(&message, &signature), "{}", vector.signature);
+            assert!(key.verifies(&message, &signature), "{}", case.signature);
             let mut other = message.clone();
             other[1] ^= 1;
             assert!(!key.verifies(&other, &signature));
@@ -162,9 +166,9 @@ mod tests {
 
     #[test]
     fn a_high_s_is_valid_where_the_protocol_accepts_it() {
-        for twins in vectors::of::<Twins>("twins") {
+        for twins in cases::of::<Twins>("twins") {
             let key = PublicKey::read(&twins.public_key).unwrap();
-            let message = bytes(&twins.bytes);
+            let message = bytes(&twins.message_hex);
             assert!(key.verifies(&message, &bytes(&twins.low)));
             assert_eq!(
                 key.verifies(&message, &bytes(&twins.high)),
@@ -175,7 +179,8 @@ mod tests {
 
     #[test]
     fn both_encodings_of_a_signature_are_equal() {
-        let generic = "sigRUobRZ4oG7CvdtQfNoDe3Gqn8zrLw6RXjXVa84rX3HMzWuCuncWgDqY8wRkssofLUsfbdR6MNGJzDWaNXEwTxDktfrKmj";
+        // The signature of block 66491 of Parisnet.
+        let generic = "siguhDHAEDqBhyVgWxuDHFff2cT5esvHAuoiDtg8AHmPxAKUGNX2jjekFQJNVEaqyVbHYJME143EkDafUuoU4TRZBNzdnMVf";
         let Signature::Bytes(raw) = read(generic) else {
             panic!("it is a signature");
         };
