@@ -2,11 +2,11 @@
 
 use tezos::{Curve, EncryptedSecretKey, ParseError, PublicKey, PublicKeyHash, SecretKey};
 
-use crate::vectors::{self, bytes, curve, text};
+use crate::cases::{self, bytes, curve, text};
 
 #[test]
-fn every_published_key_has_the_published_public_key_and_hash() {
-    for entry in vectors::octez("key_encoding") {
+fn every_key_has_the_public_key_and_hash_of_taquito() {
+    for entry in cases::of("keys") {
         let key = SecretKey::parse(text(&entry, "secret_key")).unwrap();
         assert_eq!(key.public_key().curve(), curve(&entry));
         assert_eq!(key.public_key().to_string(), text(&entry, "public_key"));
@@ -28,12 +28,8 @@ fn every_published_key_has_the_published_public_key_and_hash() {
 }
 
 #[test]
-fn published_secret_keys_are_read_and_written() {
-    let mut seen = 0;
-    for entry in vectors::octez("key_encoding") {
-        if entry["seed_hex"].is_null() {
-            continue;
-        }
+fn a_secret_key_has_the_bytes_of_its_seed() {
+    for entry in cases::of("keys") {
         let seed = bytes(&entry, "seed_hex");
         let raw = match curve(&entry) {
             Curve::Bls12_381 => {
@@ -45,46 +41,44 @@ fn published_secret_keys_are_read_and_written() {
             }
             Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => seed,
         };
-        assert_eq!(vectors::from_base58(4, text(&entry, "secret_key")), raw);
-        seen += 1;
+        assert_eq!(cases::from_base58(4, text(&entry, "secret_key")), raw);
     }
-    assert_eq!(seen, 27);
 }
 
 #[test]
-fn a_key_of_taquito_is_decrypted_only_with_its_password() {
-    let entries = vectors::octez("sign");
-    let entry = entries
-        .iter()
-        .find(|entry| !entry["encrypted_secret_key"].is_null())
-        .unwrap();
-    let text_form = text(entry, "encrypted_secret_key");
-    let encrypted: EncryptedSecretKey = text_form.parse().unwrap();
-    assert_eq!(encrypted.to_string(), format!("encrypted:{text_form}"));
-    assert_eq!(
-        encrypted.to_string().parse::<EncryptedSecretKey>().unwrap(),
-        encrypted
-    );
-    assert_eq!(encrypted.curve(), Curve::P256);
-    let key = encrypted
-        .decrypt(text(entry, "password").as_bytes())
-        .unwrap();
-    assert_eq!(key.public_key().to_string(), text(entry, "public_key"));
-    let wrong = encrypted.decrypt(b"test1235").unwrap_err();
-    assert_eq!(
-        wrong.to_string(),
-        "wrong password for this p256 key, or the key was altered"
-    );
-    assert_eq!(
-        SecretKey::parse(text_form).unwrap_err(),
-        ParseError::Encrypted
-    );
-    assert_eq!(
-        SecretKey::parse(&encrypted.to_string())
-            .unwrap_err()
-            .to_string(),
-        "this secret key is encrypted: it needs its password"
-    );
+fn an_encrypted_key_is_decrypted_only_with_its_password() {
+    for entry in &cases::of("encrypted_keys") {
+        let text_form = text(entry, "encrypted_secret_key");
+        let encrypted: EncryptedSecretKey = text_form.parse().unwrap();
+        assert_eq!(encrypted.to_string(), format!("encrypted:{text_form}"));
+        assert_eq!(
+            encrypted.to_string().parse::<EncryptedSecretKey>().unwrap(),
+            encrypted
+        );
+        assert_eq!(encrypted.curve(), curve(entry));
+        let key = encrypted
+            .decrypt(text(entry, "password").as_bytes())
+            .unwrap();
+        assert_eq!(key.public_key().to_string(), text(entry, "public_key"));
+        let wrong = encrypted.decrypt(b"another password").unwrap_err();
+        assert_eq!(
+            wrong.to_string(),
+            format!(
+                "wrong password for this {} key, or the key was altered",
+                curve(entry)
+            )
+        );
+        assert_eq!(
+            SecretKey::parse(text_form).unwrap_err(),
+            ParseError::Encrypted
+        );
+        assert_eq!(
+            SecretKey::parse(&encrypted.to_string())
+                .unwrap_err()
+                .to_string(),
+            "this secret key is encrypted: it needs its password"
+        );
+    }
 }
 
 #[test]
@@ -100,14 +94,14 @@ fn an_altered_encrypted_key_is_refused() {
         sealed.decrypt(b"").unwrap_err();
 
         let text_form = sealed.to_string();
-        let content = vectors::from_base58(5, text_form.strip_prefix("encrypted:").unwrap());
+        let content = cases::from_base58(5, text_form.strip_prefix("encrypted:").unwrap());
         let prefix = &bs58::decode(&text_form["encrypted:".len()..])
             .into_vec()
             .unwrap()[..5];
         for byte in [0, 8, 24, 55] {
             let mut altered = content.clone();
             altered[byte] ^= 1;
-            let altered: EncryptedSecretKey = vectors::to_base58(prefix, &altered).parse().unwrap();
+            let altered: EncryptedSecretKey = cases::to_base58(prefix, &altered).parse().unwrap();
             altered.decrypt(b"correct horse").unwrap_err();
         }
     }
@@ -127,7 +121,7 @@ fn two_new_keys_differ() {
 
 #[test]
 fn nothing_that_is_printed_shows_a_secret_r32() {
-    let entry = &vectors::octez("key_encoding")[0];
+    let entry = &cases::of("keys")[0];
     let text_form = text(entry, "secret_key");
     let key = SecretKey::parse(text_form).unwrap();
     assert_eq!(
@@ -145,14 +139,15 @@ fn nothing_that_is_printed_shows_a_secret_r32() {
 
 #[test]
 fn two_halves_of_different_ed25519_keys_are_refused() {
-    let pair = "edskS3DtVSbWbPD1yviMGebjYwWJtruMjDcfAZsH9uba22EzKeYhmQkkraFosFETmEMfFNVcDYQ5QbFerj9ozDKroXZ6mb5oxV";
+    let entry = &cases::of("key_pairs")[0];
+    let pair = text(entry, "secret_key");
     assert_eq!(
         SecretKey::parse(pair).unwrap().public_key().to_string(),
-        "edpkvJELH15q7a8ShGRsoULGxLQfUQaGahwRTFywCsnWPPdwnmASRH"
+        text(entry, "public_key")
     );
-    let mut halves = vectors::from_base58(4, pair);
+    let mut halves = cases::from_base58(4, pair);
     halves[40] ^= 1;
-    let other = vectors::to_base58(&[0x2b, 0xf6, 0x4e, 0x07], &halves);
+    let other = cases::to_base58(&[0x2b, 0xf6, 0x4e, 0x07], &halves);
     assert_eq!(
         SecretKey::parse(&other).unwrap_err(),
         ParseError::Invalid {
@@ -170,7 +165,7 @@ fn scalars_out_of_range_are_refused() {
         ([0x03, 0x96, 0xc0, 0x28], Curve::Bls12_381),
     ] {
         for raw in [[0; 32], [0xff; 32]] {
-            let text_form = vectors::to_base58(&prefix, &raw);
+            let text_form = cases::to_base58(&prefix, &raw);
             assert_eq!(
                 SecretKey::parse(&text_form).unwrap_err(),
                 ParseError::Invalid {
@@ -243,7 +238,7 @@ fn a_hash_of_an_unknown_curve_is_refused() {
         PublicKeyHash::from_bytes(&tz5).unwrap_err().to_string(),
         "public key hash has the curve tag 4, this version knows 0 (tz1) to 3 (tz4)"
     );
-    let text_form = vectors::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);
+    let text_form = cases::to_base58(&[0x06, 0xa1, 0xa9], &tz5[1..]);
     assert!(text_form.starts_with("tz5"));
     assert_eq!(
         text_form.parse::<PublicKeyHash>().unwrap_err().to_string(),

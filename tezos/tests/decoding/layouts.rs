@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 use tezos::Curve;
 use tezos::message::{DecodeError, PROTOCOLS, SignableMessage};
 
-use crate::vectors::{self, bytes};
+use crate::cases::{self, bytes};
 
 /// Returns a valid block with a locked round (level 7, round 5, locked in round 2) or a valid
-/// attestation, both from the vectors, to be changed byte by byte.
+/// attestation, both from the cases, to be changed byte by byte.
 fn genuine(kind: &str, locked: &Value) -> Vec<u8> {
-    let entries = vectors::octez("parse");
-    let entry = entries.iter().find(|entry| {
-        entry["expect"]["kind"] == kind && entry["expect"]["locked_round"] == *locked
-    });
+    let entries = cases::of("consensus");
+    let entry = entries
+        .iter()
+        .find(|entry| entry["kind"] == kind && entry["locked_round"] == *locked);
     bytes(entry.unwrap(), "message_hex")
 }
 

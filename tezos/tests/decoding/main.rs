@@ -7,24 +7,22 @@
 )]
 
 #[cfg(test)]
+mod cases;
+#[cfg(test)]
 mod forms;
 #[cfg(test)]
 mod keys;
 #[cfg(test)]
 mod layouts;
 #[cfg(test)]
+mod messages;
+#[cfg(test)]
 mod operations;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
-mod published;
-#[cfg(test)]
 mod sharing;
 #[cfg(test)]
 mod signatures;
-#[cfg(test)]
-mod tacoinfra;
-#[cfg(test)]
-mod vectors;
 #[cfg(test)]
 mod written;

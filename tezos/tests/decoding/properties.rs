@@ -155,7 +155,7 @@ proptest! {
         bytes in vec(any::<u8>(), 0..110),
         prefix in proptest::sample::select(PREFIXES),
     ) {
-        let text = crate::vectors::to_base58(prefix, &bytes);
+        let text = crate::cases::to_base58(prefix, &bytes);
         if let Ok(hash) = text.parse::<PublicKeyHash>() {
             prop_assert_eq!(hash.to_string(), &text[..]);
         }

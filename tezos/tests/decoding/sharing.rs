@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tezos::{Curve, SecretKey, Sharing, SharingError, Signature};
 
-use crate::vectors::{self, bytes, curve, text};
+use crate::cases::{self, bytes, curve, text};
 
 const MESSAGE: &[u8] = b"\x13 an attestation";
 
@@ -51,9 +51,9 @@ fn every_large_enough_group_makes_the_signature_of_the_key() {
 }
 
 #[test]
-fn shares_make_the_published_signatures() {
+fn shares_make_the_signatures_of_taquito() {
     let mut made = 0;
-    for entry in vectors::octez("sign") {
+    for entry in cases::of("signatures") {
         let Some(secret) = entry["secret_key"]
             .as_str()
             .filter(|_| curve(&entry) == Curve::Bls12_381)

@@ -5,16 +5,14 @@ use tezos::{
     Curve, Digest, PublicKey, PublicKeyHash, SecretKey, Signature, VerifyError, authentication,
 };
 
-use crate::vectors::{self, bytes, curve, text};
+use crate::cases::{self, bytes, curve, text};
 
 #[test]
-fn published_signatures_are_reproduced_and_verified_r14() {
+fn signatures_of_taquito_are_reproduced_and_verified_r14() {
     let mut made = 0;
-    for entry in vectors::octez("sign") {
+    for entry in cases::of("signatures") {
         let (curve, message) = (curve(&entry), bytes(&entry, "message_hex"));
-        if let Some(digest) = entry["digest_blake2b256_hex"].as_str() {
-            assert_eq!(Digest::of(&message).to_string(), digest);
-        }
+        assert_eq!(Digest::of(&message).to_string(), text(&entry, "digest"));
         let signature = Signature::parse(curve, text(&entry, "signature")).unwrap();
         assert_eq!(signature.as_raw(), bytes(&entry, "signature_raw_hex"));
         if let Some(generic) = entry["generic_sig"].as_str() {
@@ -33,23 +31,21 @@ fn published_signatures_are_reproduced_and_verified_r14() {
                 secret.sign(&message),
                 "signing twice gives one signature"
             );
-            assert_eq!(ours, signature, "as published by {}", entry["source"]);
+            assert_eq!(ours, signature, "{entry}");
             made += 1;
         }
-        if let Some(hash) = entry["public_key_hash"].as_str() {
-            assert_eq!(public.hash().to_string(), hash);
-        }
+        assert_eq!(public.hash().to_string(), text(&entry, "public_key_hash"));
     }
-    assert_eq!(made, 12);
+    assert_eq!(made, 31);
 }
 
 #[test]
 fn a_high_s_is_refused_and_can_be_normalized() {
-    for entry in vectors::octez("malleability") {
+    for entry in cases::of("twins") {
         let (curve, message) = (curve(&entry), bytes(&entry, "message_hex"));
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
-        let low = Signature::from_raw(curve, &bytes(&entry, "low_s_raw")).unwrap();
-        let high = Signature::from_raw(curve, &bytes(&entry, "high_s_raw")).unwrap();
+        let low = Signature::from_raw(curve, &bytes(&entry, "low")).unwrap();
+        let high = Signature::from_raw(curve, &bytes(&entry, "high")).unwrap();
         public.verify(&message, &low).unwrap();
         assert_eq!(
             public.verify(&message, &high),
@@ -106,7 +102,7 @@ fn a_signature_of_another_curve_is_refused_as_that() {
 #[test]
 fn a_generic_signature_needs_a_curve() {
     let raw = SecretKey::generate(Curve::Secp256k1).unwrap().sign(b"m");
-    let generic = vectors::to_base58(&[0x04, 0x82, 0x2b], raw.as_raw());
+    let generic = cases::to_base58(&[0x04, 0x82, 0x2b], raw.as_raw());
     assert!(generic.starts_with("sig"));
     assert_eq!(Signature::parse(Curve::Secp256k1, &generic).unwrap(), raw);
     generic.parse::<Signature>().unwrap_err();
@@ -135,8 +131,8 @@ fn ecdsa_signatures_out_of_range_are_no_signatures() {
 }
 
 #[test]
-fn every_published_proof_of_possession_is_made_and_verifies() {
-    for entry in vectors::octez("pop") {
+fn proofs_of_taquito_are_reproduced_and_verified() {
+    for entry in cases::of("proofs") {
         let public: PublicKey = text(&entry, "public_key").parse().unwrap();
         let possession = ProofOfPossession::new(&public, None).unwrap();
         assert_eq!(possession.bytes(), public.as_raw());
@@ -145,10 +141,8 @@ fn every_published_proof_of_possession_is_made_and_verifies() {
         assert_eq!(proof.as_raw(), bytes(&entry, "proof_raw_hex"));
         let message = possession.bytes();
         public.verify_possession(message, &proof).unwrap();
-        if let Some(secret) = entry["secret_key"].as_str() {
-            let secret = SecretKey::parse(secret).unwrap();
-            assert_eq!(secret.prove_possession(possession.bytes()).unwrap(), proof);
-        }
+        let secret = SecretKey::parse(text(&entry, "secret_key")).unwrap();
+        assert_eq!(secret.prove_possession(possession.bytes()).unwrap(), proof);
     }
 }
 
@@ -194,7 +188,7 @@ fn a_proof_can_be_over_another_tz4_key_and_over_no_other() {
 
 #[test]
 fn the_bytes_to_authenticate_are_those_of_octez() {
-    for entry in vectors::octez("auth") {
+    for entry in cases::of("authentications") {
         let key: PublicKeyHash = text(&entry, "request_pkh").parse().unwrap();
         let message = authentication::authentication_message(&key, &bytes(&entry, "data_hex"));
         assert_eq!(message, bytes(&entry, "bytes_to_sign_hex"));
@@ -209,9 +203,9 @@ fn the_bytes_to_authenticate_are_those_of_octez() {
 
 #[test]
 fn a_block_hash_covers_the_signature() {
-    for entry in vectors::octez("block_hash") {
+    for entry in cases::of("block_hashes") {
         let header = bytes(&entry, "signed_header_hex");
-        let hash = |bytes: &[u8]| vectors::to_base58(&[0x01, 0x34], Digest::of(bytes).as_bytes());
+        let hash = |bytes: &[u8]| cases::to_base58(&[0x01, 0x34], Digest::of(bytes).as_bytes());
         assert_eq!(hash(&header), text(&entry, "block_hash"));
         let unsigned = &header[..header.len() - 64];
         assert_eq!(hash(unsigned), text(&entry, "hash_of_unsigned_part"));

@@ -1,11 +1,15 @@
 //! Generates generic operations of every kind.
 
+use std::sync::LazyLock;
+
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
+use serde_json::Value;
 use tezos::{Ballot, OperationName};
 
 use super::{Says, Written, any_curve, non_negative, optional, sized};
+use crate::cases;
 
 /// One operation: its bytes and its kind.
 type OneOperation = (Vec<u8>, OperationName, Option<Ballot>);
@@ -30,22 +34,16 @@ fn any_natural() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![Just(0), Just(MOST), 0..1000_u64, 0..=MOST].prop_map(natural)
 }
 
-/// Public keys of the four curves with their tag. They are slow to make, so there are only four.
+/// Public keys of the four curves with their tag. They are slow to make, so they are from the cases.
 fn public_key() -> impl Strategy<Value = Vec<u8>> {
-    proptest::sample::select(
-        &[
-            "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav",
-            "sppk7aqSksZan1AGXuKtCz9UBLZZ77e3ZWGpFxR7ig1Z17GneEhSSbH",
-            "p2pk66tTYL5EvahKAXncbtbRPBkAnxo3CszzUho5wPCgWauBMyvybuB",
-            "BLpk1yUiLJ7RezbyViD5ZvWTfQndM3TRRYmvYWkUfH2EJqsLFnzzvpJss6pbuz3U1DDMpk8v16nV",
-        ][..],
-    )
-    .prop_map(|key| {
+    static KEYS: LazyLock<Vec<Value>> = LazyLock::new(|| cases::of("keys"));
+    proptest::sample::select(KEYS.as_slice()).prop_map(|entry| {
+        let key = cases::text(&entry, "public_key");
         let tag = ["ed", "sp", "p2", "BL"]
             .iter()
             .position(|start| key.starts_with(start));
         let tag = u8::try_from(tag.unwrap()).unwrap();
-        [vec![tag], crate::vectors::from_base58(4, key)].concat()
+        [vec![tag], cases::from_base58(4, key)].concat()
     })
 }
 

@@ -1,17 +1,16 @@
-//! Reads the test vectors. Their origin is in `tezos/vectors/README.md`.
+//! Reads the cases that no code of this crate has made. See `tests/taquito/README.md`.
 
 use serde_json::Value;
 use tezos::Curve;
 
-pub(crate) fn octez(array: &str) -> Vec<Value> {
-    let all: Value = serde_json::from_str(include_str!("../../vectors/octez.json")).unwrap();
-    let entries = all[array].as_array().unwrap().clone();
-    assert!(!entries.is_empty(), "no vectors under {array}");
-    entries
+pub(crate) fn all() -> Value {
+    serde_json::from_str(include_str!("../../../tests/taquito/cases.json")).unwrap()
 }
 
-pub(crate) fn tacoinfra() -> Value {
-    serde_json::from_str(include_str!("../../vectors/tacoinfra.json")).unwrap()
+pub(crate) fn of(group: &str) -> Vec<Value> {
+    let entries = all()[group].as_array().unwrap().clone();
+    assert!(!entries.is_empty(), "no cases under {group}");
+    entries
 }
 
 pub(crate) fn text<'a>(entry: &'a Value, field: &str) -> &'a str {
