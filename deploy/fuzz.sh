@@ -9,6 +9,9 @@ if ! cargo fuzz --version >/dev/null 2>&1; then
 	echo "cargo-fuzz is missing; install it with \`cargo install --locked cargo-fuzz\`" >&2
 	exit 1
 fi
+cd "$root/tezos"
+rm -rf fuzz/corpus/seeds
+QUORATE_FUZZ_SEEDS=$PWD/fuzz/corpus/seeds cargo test --quiet --locked --package tezos --test decoding seeds::
 # Sanitizers need a nightly toolchain. Without one, the tests run with coverage only.
 if rustup toolchain list 2>/dev/null | grep -q '^nightly'; then
 	toolchain=+nightly
@@ -18,14 +21,13 @@ else
 	sanitizer=none
 	export RUSTC_BOOTSTRAP=1
 fi
-cd "$root/tezos"
-# fuzz/corpus keeps interesting inputs. A new clone starts with fuzz/seeds.
+# fuzz/corpus/$target keeps interesting inputs for the next run.
 while read -r target seeds; do
 	echo "fuzzing $target for $seconds s"
 	mkdir -p "fuzz/corpus/$target"
 	# shellcheck disable=SC2086 # an empty toolchain must be no argument at all
 	cargo $toolchain fuzz run --sanitizer "$sanitizer" "$target" \
-		"fuzz/corpus/$target" "fuzz/seeds/$seeds" -- -max_total_time="$seconds"
+		"fuzz/corpus/$target" "fuzz/corpus/seeds/$seeds" -- -max_total_time="$seconds"
 done <<TARGETS
 payload payload
 cuts payload

@@ -21,6 +21,8 @@ mod operations;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
+mod seeds;
+#[cfg(test)]
 mod sharing;
 #[cfg(test)]
 mod signatures;

@@ -1,0 +1,50 @@
+//! Makes the inputs that the fuzzer starts with.
+
+use std::path::Path;
+use std::{env, fs};
+
+use proptest::strategy::{Strategy as _, ValueTree as _};
+use proptest::test_runner::TestRunner;
+use tezos::Digest;
+use tezos::message::SignableMessage;
+
+use crate::cases;
+use crate::written::any_message;
+
+/// `deploy/fuzz.sh` sets this to the directory for the seeds.
+const DIRECTORY: &str = "QUORATE_FUZZ_SEEDS";
+
+#[test]
+fn each_fuzz_target_gets_seeds() {
+    let (mut payload, mut words) = (Vec::new(), Vec::new());
+    let (mut runner, messages) = (TestRunner::deterministic(), any_message());
+    for _ in 0..100 {
+        let written = messages.new_tree(&mut runner).unwrap().current();
+        SignableMessage::decode(written.curve, written.bytes.clone()).unwrap();
+        payload.push(written.bytes);
+    }
+    let all = cases::all();
+    let groups = all.as_object().unwrap().values();
+    let entries = groups.flat_map(|group| group.as_array().unwrap());
+    for (field, value) in entries.flat_map(|entry| entry.as_object().unwrap()) {
+        let Some(text) = value.as_str() else { continue };
+        match hex::decode(text) {
+            Ok(bytes) if field == "message_hex" => payload.push(bytes),
+            Ok(bytes) => words.push(bytes),
+            Err(_) => words.push(text.into()),
+        }
+    }
+    assert!(payload.len() > 100 && words.len() > 100);
+    if let Some(directory) = env::var_os(DIRECTORY) {
+        write(&Path::new(&directory).join("payload"), &payload);
+        write(&Path::new(&directory).join("words"), &words);
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "each run writes the seeds again")]
+fn write(directory: &Path, seeds: &[Vec<u8>]) {
+    fs::create_dir_all(directory).unwrap();
+    for seed in seeds {
+        fs::write(directory.join(Digest::of(seed).to_string()), seed).unwrap();
+    }
+}
