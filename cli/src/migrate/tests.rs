@@ -15,8 +15,8 @@ mod tacoinfra_in;
 const MAINNET: &str = "NetXdQprcVkpaWU";
 const GHOSTNET: &str = "NetXnHfVqm9iesp";
 const TZ1: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
-const TZ1_OTHER: &str = "tz1RvhdZ5pcjD19vCCK9PgZpnmErTba3dsBs";
-const TZ4: &str = "tz4EECtMxAuJ9UDLaiMZH7G1GCFYUWsj8HZn";
+const TZ1_OTHER: &str = "tz1MJXSoMQUEYfwgsEqift9FGDJB3M7MkYWx";
+const TZ4: &str = "tz4QHqq9jZmqfDSfeoycRJq3DhHPbQop8Jtp";
 
 fn hash(key: &str) -> PublicKeyHash {
     key.parse().unwrap()
@@ -34,7 +34,7 @@ fn import(kind: Kind, level: u32, round: Option<u32>) -> ImportedWatermark {
 /// Returns a file of octez-signer with these watermarks on mainnet: key, level, round.
 fn octez_file(watermarks: &[(&str, i64, i64)]) -> String {
     let watermarks = watermarks.iter().map(|(key, level, round)| {
-        let hash = "24b5ea0c7c05f5c1c6abab863bf9b863f715540babcbd399322ec3ef0ad0267f";
+        let hash = "c308b96602e15981d42f0a5fe904472e4ddab9234d86f32f2de8e2f487fca94d";
         format!(r#""{key}": {{ "level": {level}, "round": {round}, "hash": "{hash}" }}"#)
     });
     let watermarks: Vec<String> = watermarks.collect();

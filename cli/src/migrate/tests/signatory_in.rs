@@ -13,12 +13,12 @@ const GENUINE: &str = r#"{
         "attestation": {
             "level": 8012346,
             "round": 1,
-            "hash": "vh2TyrWeZ2dydEy9ZjmvrjQvyCs5sdHZPypcZrXDUSM1tNuPermf"
+            "hash": "vh2EZv2ssg3PdGjasozDzFFusBmTUG9EqFi42mE4Rk5uaX87VUe8"
         },
         "attestation_with_dal": {
             "level": 8012347,
             "round": 0,
-            "hash": "vh2TyrWeZ2dydEy9ZjmvrjQvyCs5sdHZPypcZrXDUSM1tNuPermf"
+            "hash": "vh2EZv2ssg3PdGjasozDzFFusBmTUG9EqFi42mE4Rk5uaX87VUe8"
         },
         "block": {
             "level": 8012300,
@@ -28,7 +28,7 @@ const GENUINE: &str = r#"{
         "preattestation": {
             "level": 8012347,
             "round": 0,
-            "hash": "vh2TyrWeZ2dydEy9ZjmvrjQvyCs5sdHZPypcZrXDUSM1tNuPermf"
+            "hash": "vh2EZv2ssg3PdGjasozDzFFusBmTUG9EqFi42mE4Rk5uaX87VUe8"
         }
     }
 }"#;
