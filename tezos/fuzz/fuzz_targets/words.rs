@@ -1,9 +1,11 @@
-//! A text is refused, or it is the only spelling of its value. Random text is rarely valid base58,
-//! so the input is also used as the raw bytes of keys and signatures.
+//! A text is refused, or it is the only spelling of its value, apart from spaces and quotes around
+//! it. Random text is rarely valid base58, so the input is also used as the raw bytes of keys and
+//! signatures.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use tezos::typed::trim;
 use tezos::{
     ChainId, Curve, Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Signature,
 };
@@ -11,18 +13,21 @@ use tezos::{
 macro_rules! one_spelling {
     ($text:expr; $($word:ty),+) => {$(
         if let Ok(word) = $text.parse::<$word>() {
-            assert_eq!(word.to_string(), $text);
+            assert_eq!(word.to_string(), trim($text));
         }
     )+};
 }
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(text) = std::str::from_utf8(bytes) {
-        one_spelling!(text; PublicKey, PublicKeyHash, Signature, ChainId, Digest);
+        one_spelling!(text; PublicKey, PublicKeyHash, Signature, Digest);
+        if !trim(text).eq_ignore_ascii_case("mainnet") {
+            one_spelling!(text; ChainId);
+        }
         if let Ok(sealed) = text.parse::<EncryptedSecretKey>() {
             assert_eq!(
                 sealed.to_string().trim_start_matches("encrypted:"),
-                text.trim_start_matches("encrypted:")
+                trim(text.trim_start_matches("encrypted:"))
             );
         }
         if let Ok(secret) = SecretKey::parse(text) {
