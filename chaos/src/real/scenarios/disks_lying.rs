@@ -1,8 +1,10 @@
 //! Disks whose fsync succeeds but stores nothing. Quorate survives one of them, but not two.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use checker::history::Event;
+use cli::dev::deadline::Deadline;
 use cli::dev::message::consensus;
 use lossyfs::Survival;
 use tezos::{Kind, Level, LevelRound, Round};
@@ -14,7 +16,7 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
-use crate::real::world::NODES;
+use crate::real::world::{NODES, PATIENCE};
 use node::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -41,6 +43,9 @@ pub(crate) const ALL: &[Scenario] = &[
 /// The number of the baker for the watched message. The bakers of the load are 1 and 2.
 const WATCHING_BAKER: u64 = 3;
 
+/// The exit code of a node whose peers have seen newer data of it.
+const REJECTED: i32 = 65;
+
 async fn one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let watched = cluster(context).await?;
     let liar = context.world()?.leader().await?;
@@ -55,12 +60,30 @@ async fn one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.journal.record(Event::OtherDisk { node: liar });
     context.restore_power(cut, Survival::Drop)?;
     context.world()?.machine(liar)?.disk()?.lie(false);
-    context.world_mut()?.first_status(liar).await?;
+    answers_or_is_rejected(context, liar).await?;
     expect(&watched, 1, liar, Decision::Refused).await?;
     context.wait_for_signatures(4).await?;
     context.fault_ended(fault);
     // An operator must replace it, because its peers remember that it had more.
     context.lost.insert(liar);
+    Ok(())
+}
+
+/// Waits until a node answers, or stops because its peers have noticed the loss. Both are right, and
+/// either may come first.
+async fn answers_or_is_rejected(
+    context: &mut ScenarioContext,
+    node: u64,
+) -> Result<(), ScenarioError> {
+    let (world, deadline) = (context.world_mut()?, Deadline::after(PATIENCE));
+    while let Err(silent) = world.status(node).await {
+        match world.ended(node, Duration::from_millis(10)).await {
+            Ok(Some(REJECTED)) => break,
+            Ok(code) => return Err(ScenarioError::step(format!("node {node} ended: {code:?}"))),
+            Err(_) if deadline.passed() => return Err(silent),
+            Err(_still_runs) => {}
+        }
+    }
     Ok(())
 }
 
