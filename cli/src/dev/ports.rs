@@ -1,8 +1,10 @@
 //! The ports of nodes on one machine.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use node::exit::ExitError;
 use parking_lot::Mutex;
@@ -25,11 +27,15 @@ const OPS_ABOVE_SIGNER: u16 = 469;
 /// Where to look for free ports. Linux uses higher ports for outgoing connections: one of those
 /// could take the port of a node that restarts.
 const FREE_FROM: u16 = 10_000;
-const FREE_COUNT: u16 = 19_000;
+/// Clusters of up to four nodes share no port if their first ports are a multiple of this apart.
+const STEP: u16 = 15;
+const STEPS: u16 = 1_300;
 const TRIES: usize = 200;
 
-/// The free ports that this process has chosen. The node of some of them may be stopped just now.
-static CHOSEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+/// Reserves the last first ports that this process has chosen, because their nodes may be stopped
+/// just now. Each has a socket with its name, which no other process can get until this one ends.
+static RESERVED: Mutex<VecDeque<UnixDatagram>> = Mutex::new(VecDeque::new());
+const RESERVED_MAX: usize = 500;
 
 impl Ports {
     /// Returns the ports of `count` nodes. `first` is the signer port of the first one; 0 chooses
@@ -44,18 +50,18 @@ impl Ports {
                 ExitError::failed(format!("`--signer-port {first}` is {what}"))
             });
         }
-        let mut chosen = CHOSEN.lock();
         for _ in 0..TRIES {
             let mut random = [0; 2];
             getrandom::fill(&mut random).map_err(ExitError::failed)?;
-            let offset = u16::from_be_bytes(random).checked_rem(FREE_COUNT);
-            let first = FREE_FROM.saturating_add(offset.unwrap_or_default());
-            let ports = Self::from(first, count).unwrap_or_default();
-            let is_free = |node: &Self| {
-                node.all().iter().all(|port| !chosen.contains(port)) && node.unavailable().is_none()
-            };
-            if !ports.is_empty() && ports.iter().all(is_free) {
-                chosen.extend(ports.iter().flat_map(Self::all));
+            let offset = (u16::from_be_bytes(random) % STEPS).saturating_mul(STEP);
+            let first = FREE_FROM.saturating_add(offset);
+            if let Ok(reservation) = reserve(first)
+                && let Some(ports) = Self::from(first, count)
+                && ports.iter().all(|node| node.unavailable().is_none())
+            {
+                let mut reserved = RESERVED.lock();
+                reserved.push_front(reservation);
+                reserved.truncate(RESERVED_MAX);
                 return Ok(ports);
             }
         }
@@ -87,8 +93,15 @@ impl Ports {
     }
 }
 
+fn reserve(first: u16) -> io::Result<UnixDatagram> {
+    let name = SocketAddr::from_abstract_name(format!("quorate-ports-{first}"))?;
+    UnixDatagram::bind_addr(&name)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
