@@ -45,7 +45,7 @@ pub(crate) fn fdatasync(directory: &Path) -> Result<Measured, ScenarioError> {
 /// processing too.
 pub(crate) async fn round_trip(ops_url: &str) -> Result<Measured, ScenarioError> {
     let url = format!("{ops_url}/livez");
-    let http = reqwest::Client::new();
+    let http = super::world::http()?;
     let mut series = Vec::new();
     for _ in 0..SAMPLES {
         let start = Instant::now();

@@ -23,6 +23,12 @@ pub(crate) const NODES: [u64; 3] = [1, 2, 3];
 /// The time limit for every step. It is long, because it only ends steps that hang.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
+/// Returns a client for the health ports.
+pub(super) fn http() -> Result<reqwest::Client, ScenarioError> {
+    let http = node::http_client::builder().timeout(PATIENCE).build();
+    http.map_err(|error| ScenarioError::step(error.to_string()))
+}
+
 /// Three machines. Dropping them ends their processes.
 #[derive(Debug)]
 pub(crate) struct World {
@@ -246,12 +252,13 @@ impl World {
 
     /// Waits until these nodes are ready to sign.
     pub(crate) async fn ready(&mut self, ids: &[u64]) -> Result<(), ScenarioError> {
+        let http = http()?;
         for id in ids {
             let url = format!("{}/readyz", self.machine(*id)?.process().ops_url());
             let deadline = Deadline::after(PATIENCE);
             loop {
                 self.machine_mut(*id)?.process_mut().check_running()?;
-                let answer = reqwest::get(&url).await;
+                let answer = http.get(&url).send().await;
                 let instead = match answer {
                     Ok(answer) if answer.status().is_success() => break,
                     Ok(answer) => format!("it answers {}", answer.status()),

@@ -182,7 +182,7 @@ pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<(), ExitError>
     let attestation = message(key, Kind::Attestation, next_level(cluster).await?, 0);
     print("\nWhat you can do next, in another terminal:");
     print(&format!(
-        "   Sign an attestation: curl -H content-type:application/json -d '\"{}\"' {}/keys/{}",
+        "   Sign an attestation: curl --noproxy 127.0.0.1 -H content-type:application/json -d '\"{}\"' {}/keys/{}",
         hex::encode(attestation),
         node.signer_url(),
         key.hash()
