@@ -1,9 +1,12 @@
 //! Plays a transcript in a pseudo-terminal.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
+use std::time::Duration;
+
+use cli::dev::deadline::Deadline;
 
 use crate::world::PATIENCE;
 
@@ -19,8 +22,9 @@ pub(super) struct Terminal {
 impl Terminal {
     /// `shell` is `sh -c` with its environment.
     pub(super) fn open(mut shell: Command, line: &str, names: Vec<(&'static str, String)>) -> Self {
+        // A command in the background of a script ignores SIGINT, and so would this one.
         shell
-            .arg(r#"exec script -qef --echo never -c "exec $0" /dev/null"#)
+            .arg(r#"exec env --default-signal script -qef --echo never -c "exec $0" /dev/null"#)
             .arg(real(&names, line));
         let mut script = shell
             .stdin(Stdio::piped())
@@ -104,12 +108,24 @@ impl Terminal {
             Err(RecvTimeoutError::Disconnected),
             "{seen}"
         );
-        assert_eq!(ended.script.wait().unwrap().code(), Some(code), "{seen}");
+        assert_eq!(ended.wait().code(), Some(code), "{seen}");
     }
 
     pub(super) fn press_ctrl_c(mut self) {
         self.script.stdin.as_ref().unwrap().write_all(&[3]).unwrap();
-        assert!(!self.script.wait().unwrap().success());
+        assert!(!self.wait().success());
+    }
+
+    #[track_caller]
+    fn wait(&mut self) -> ExitStatus {
+        let deadline = Deadline::after(PATIENCE);
+        loop {
+            if let Some(status) = self.script.try_wait().unwrap() {
+                return status;
+            }
+            assert!(!deadline.passed(), "it hangs: {}", self.seen.join(" "));
+            thread::sleep(Duration::from_millis(10));
+        }
     }
 
     /// Returns the last line for other machines.
