@@ -11,8 +11,9 @@ use tezos::{Curve, SecretKey};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
-use super::connection::find_token;
+use super::connection::load;
 use super::login::log_in;
+use super::module_lock::ModuleLock;
 use super::process::Process;
 use super::{LaunchConfig, SharedPinStore, TokenConfig, softhsm};
 use crate::protocol::HsmRequest;
@@ -22,7 +23,7 @@ use crate::{
 };
 
 /// How long a token may take for one step. A small one takes many seconds to generate an RSA key.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How often to look for a missing token, each time in a new process. SoftHSM shows no token for a
 /// moment while another process stores the result of its login.
@@ -136,7 +137,7 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if the token cannot generate RSA keys.
     pub async fn request(&mut self) -> Result<CopyRequest, HsmError> {
-        let request = self.call(HsmRequest::RequestCopy, &[]).await?;
+        let request = self.change(HsmRequest::RequestCopy, &[]).await?;
         softhsm::sync(&self.config.launch, &self.token)?;
         Ok(request)
     }
@@ -200,7 +201,7 @@ impl Ceremony {
         let request = HsmRequest::CreateSealingKey {
             label: label.to_owned(),
         };
-        self.call::<()>(request, &[]).await?;
+        self.change::<()>(request, &[]).await?;
         self.restart().await?;
         let sealed = self.seal(label, "test", b"secret").await?;
         match self.unseal(label, "test", &sealed).await?.as_slice() {
@@ -257,10 +258,21 @@ impl Ceremony {
         self.process.call(request, secret, TIMEOUT).await
     }
 
+    /// Sends a request that changes the token.
+    async fn change<T: DeserializeOwned>(
+        &self,
+        request: HsmRequest,
+        secret: &[u8],
+    ) -> Result<T, HsmError> {
+        let lock = ModuleLock::open(&self.config, &self.pins).await;
+        let _lock = lock.for_changing().await;
+        self.call(request, secret).await
+    }
+
     /// Creates or changes a key, and reads it back in a new process: SoftHSM's files count, not the
     /// memory of the process that wrote them.
     async fn create(&mut self, request: HsmRequest, secret: &[u8]) -> Result<NewKey, HsmError> {
-        let new: NewKey = self.call(request, secret).await?;
+        let new: NewKey = self.change(request, secret).await?;
         self.restart().await?;
         let found = self.find(vec![new.name.clone()]).await?;
         match found.into_iter().next().map(|found| found.key) {
@@ -295,15 +307,13 @@ async fn connect(
 ) -> Result<(Process, Token), HsmError> {
     let mut attempts = 1;
     loop {
-        let process = Process::start(&config.launch).await?;
-        match find_token(&process, config).await {
-            Ok(token) => {
+        match load(config, pins).await {
+            Ok((process, token)) => {
                 // Never repeated: a failed login may have used up a try of the PIN.
                 let token = log_in(&process, token, config, pins).await?;
                 return Ok((process, token));
             }
             Err(error) if error.kind == HsmErrorKind::Device && attempts < FIND_ATTEMPTS => {
-                drop(process);
                 attempts = attempts.saturating_add(1);
                 sleep(FIND_INTERVAL).await;
             }

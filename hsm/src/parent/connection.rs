@@ -8,6 +8,7 @@ use tezos::{PublicKey, PublicKeyHash, Signature};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::login::log_in;
+use super::module_lock::ModuleLock;
 use super::process::Process;
 use super::{CachedPinStore, SharedPinStore, TokenConfig};
 use crate::protocol::HsmRequest;
@@ -63,7 +64,11 @@ pub(super) async fn connect(
 ) -> Result<(Arc<Process>, Token, Vec<FoundKey>), HsmError> {
     let pins: SharedPinStore = pins;
     if let Some(process) = process {
-        match find_keys(&process, &config, &pins).await {
+        let again = async {
+            let token = find_token(&process, &config).await?;
+            find_keys(&process, token, &config, &pins).await
+        };
+        match again.await {
             Ok((token, found)) => return Ok((process, token, found)),
             Err(error) => {
                 process.kill();
@@ -73,18 +78,28 @@ pub(super) async fn connect(
             }
         }
     }
-    // It is killed when it is dropped.
-    let process = Arc::new(Process::start(&config.launch).await?);
-    let (token, found) = find_keys(&process, &config, &pins).await?;
-    Ok((process, token, found))
+    let (process, token) = load(&config, &pins).await?;
+    let (token, found) = find_keys(&process, token, &config, &pins).await?;
+    Ok((Arc::new(process), token, found))
+}
+
+/// Starts a process that has loaded the module and found the token. It is killed when it is dropped.
+pub(super) async fn load(
+    config: &TokenConfig,
+    pins: &SharedPinStore,
+) -> Result<(Process, Token), HsmError> {
+    let _lock = ModuleLock::open(config, pins).await.for_loading().await;
+    let process = Process::start(&config.launch).await?;
+    let token = find_token(&process, config).await?;
+    Ok((process, token))
 }
 
 async fn find_keys(
     process: &Process,
+    token: Token,
     config: &TokenConfig,
     pins: &SharedPinStore,
 ) -> Result<(Token, Vec<FoundKey>), HsmError> {
-    let token = find_token(process, config).await?;
     let token = log_in(process, token, config, pins).await?;
     let request = HsmRequest::FindKeys {
         wanted: config.keys.iter().map(|key| key.name.clone()).collect(),

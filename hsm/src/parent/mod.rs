@@ -5,6 +5,7 @@ mod ceremony;
 mod connection;
 mod login;
 mod module;
+mod module_lock;
 mod pin_store;
 mod process;
 mod softhsm;

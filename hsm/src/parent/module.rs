@@ -148,7 +148,7 @@ impl Module {
     }
 
     /// Opens the token again to find new keys. Requests wait meanwhile. Does nothing while another
-    /// process logs in to the token.
+    /// process logs in to the token or creates a key.
     ///
     /// The receiver gets a value once [`Self::status`] has the result.
     pub fn refresh(&self) -> std_mpsc::Receiver<()> {

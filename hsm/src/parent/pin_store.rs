@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -31,6 +33,12 @@ pub trait PinStore: Debug + Send + Sync {
     /// # Errors
     /// Returns an error if it cannot be locked. Then no PIN is tried.
     fn lock_login(&self, token: &Token) -> Result<LoginLock, String>;
+
+    /// Opens the file that the processes of this node lock to load this module, or to create a key with it.
+    /// Without one, they do not wait for each other.
+    fn module_lock(&self, _module: &Path) -> Option<File> {
+        None
+    }
 
     /// Stores durably that this token has rejected this PIN.
     ///
@@ -121,6 +129,10 @@ impl PinStore for CachedPinStore {
         self.tokens.lock().insert(token.id());
         let login = self.store.lock_login(token);
         login.inspect_err(|_| *self.last.lock() = None)
+    }
+
+    fn module_lock(&self, module: &Path) -> Option<File> {
+        self.store.module_lock(module)
     }
 
     fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String> {

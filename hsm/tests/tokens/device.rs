@@ -11,6 +11,7 @@ use hsm::{Pin, TokenName};
 use shim_faults::{FaultAction, FaultRule, FaultRules};
 use tempfile::TempDir;
 
+use crate::chip::Chip;
 use crate::waiting::eventually;
 
 const PIN: &str = "1234-user";
@@ -182,7 +183,7 @@ fn library(name: &str) -> Option<PathBuf> {
 }
 
 /// A TPM in software, with a resource manager as the kernel has one (`/dev/tpmrm0`).
-pub(crate) async fn tpm() -> Option<Device> {
+pub(crate) async fn tpm(chip: &Chip) -> Option<Device> {
     let mut device = Device::new(library("libtpm2_pkcs11.so.1")?);
     let home = device.home.path().display().to_string();
     for (name, value) in [
@@ -205,7 +206,8 @@ pub(crate) async fn tpm() -> Option<Device> {
             ask,
         )
         .await?;
-    let manager = "tpm2-abrmd --session --allow-root --tcti=swtpm:path=tpm";
+    chip.serve(device.home.path());
+    let manager = "tpm2-abrmd --session --allow-root --tcti=swtpm:path=chip";
     device
         .serve(manager, &format!("{ask} | grep Tabrmd"))
         .await?;

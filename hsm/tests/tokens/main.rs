@@ -11,6 +11,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod chip;
 mod device;
 #[expect(dead_code, reason = "other tests use the rest")]
 #[path = "../softhsm/token/pins.rs"]
@@ -77,7 +78,8 @@ async fn kryoptic_works_r28() {
 
 #[tokio::test]
 async fn a_tpm_works_r28() {
-    check("TPM", device::tpm().await, "generate-tz3 seal-RsaOaep").await;
+    let device = device::tpm(&chip::Chip::default()).await;
+    check("TPM", device, "generate-tz3 seal-RsaOaep").await;
 }
 
 #[tokio::test]

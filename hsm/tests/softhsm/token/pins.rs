@@ -1,9 +1,12 @@
 //! A PIN store for tests.
 
+use std::fs::File;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 
 use hsm::parent::{LoginLock, PinStore};
 use hsm::{Pin, Token};
+use tempfile::NamedTempFile;
 
 /// A PIN store whose behavior a test can change. A second module with the same store behaves like a
 /// node after a restart.
@@ -17,6 +20,7 @@ struct State {
     cannot_store: bool,
     login_of: Option<String>,
     blocked_logins: usize,
+    module_lock: NamedTempFile,
 }
 
 impl TestPins {
@@ -27,6 +31,7 @@ impl TestPins {
             cannot_store: false,
             login_of: None,
             blocked_logins: 0,
+            module_lock: NamedTempFile::new().unwrap(),
         }))
     }
 
@@ -84,6 +89,10 @@ impl PinStore for TestPins {
             }
             None => LoginLock::Acquired(Box::new(())),
         })
+    }
+
+    fn module_lock(&self, _module: &Path) -> Option<File> {
+        self.lock().module_lock.reopen().ok()
     }
 
     fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String> {

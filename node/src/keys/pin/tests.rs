@@ -64,6 +64,16 @@ fn a_pin_that_5d0fd31_saw_rejected_is_not_tried_again_r28() {
     assert!(!file.exists());
 }
 
+#[test]
+fn the_processes_of_a_node_share_one_lock_for_a_module() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |module: &str| source(dir.path()).module_lock(module.as_ref()).unwrap();
+    let held = open("one.so");
+    held.try_lock().unwrap();
+    open("one.so").try_lock_shared().unwrap_err();
+    open("two.so").try_lock_shared().unwrap();
+}
+
 /// Two files that are opened separately behave in one process as in two.
 #[test]
 fn only_one_process_at_a_time_logs_in_to_a_token_r28() {
