@@ -3,6 +3,7 @@
 //! A frame has the length of its JSON part, the length of its secret part, and the two parts. PINs,
 //! keys and signatures travel in the secret part: no parser copies it, and both sides clear it.
 
+use std::fmt;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
@@ -54,13 +55,14 @@ pub(crate) enum HsmRequest {
         name: KeyName,
         copyable: bool,
     },
-    /// Imports the secret key in the secret part → `NewKey`.
+    /// Imports the secret key in the secret part. A new key gets `id` if its name has none → `NewKey`.
     Import {
         public_key: PublicKey,
         name: KeyName,
+        id: Vec<u8>,
     },
     /// Generates the RSA key pair that a key can be wrapped for → `CopyRequest`.
-    RequestCopy,
+    RequestCopy { id: Vec<u8> },
     /// Wraps a key for a request → `WrappedKey`.
     Wrap { request: CopyRequest, name: KeyName },
     /// Unwraps a key → `NewKey`.
@@ -73,11 +75,42 @@ pub(crate) enum HsmRequest {
     /// Looks for a sealing key → `Option<SealingMechanism>`.
     FindSealingKey { label: String },
     /// Creates a sealing key → `()`.
-    CreateSealingKey { label: String },
+    CreateSealingKey {
+        label: String,
+        id: Vec<u8>,
+        kind: SealingKind,
+    },
+    /// Deletes the keys with this id → `()`.
+    Discard { id: Vec<u8> },
     /// Encrypts the secret part, bound to a text → `()`, secret part.
     Seal { label: String, bound_to: String },
     /// Decrypts the secret part → `()`, secret part.
     Unseal { label: String, bound_to: String },
+}
+
+/// A kind of sealing key.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) enum SealingKind {
+    Aes,
+    Rsa { bits: u64 },
+}
+
+impl SealingKind {
+    /// All kinds, the strongest first. Most TPMs have only the last one.
+    pub(crate) const ALL: [Self; 3] = [
+        Self::Aes,
+        Self::Rsa { bits: 3072 },
+        Self::Rsa { bits: 2048 },
+    ];
+}
+
+impl fmt::Display for SealingKind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Aes => out.write_str("AES-256"),
+            Self::Rsa { bits } => write!(out, "RSA-{bits}"),
+        }
+    }
 }
 
 pub(crate) fn encode(json: &impl Serialize, secret: &[u8]) -> io::Result<Secret> {

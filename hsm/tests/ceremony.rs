@@ -10,6 +10,8 @@
 mod copying;
 #[path = "ceremony/durability.rs"]
 mod durability;
+#[path = "ceremony/failures.rs"]
+mod failures;
 #[path = "ceremony/generation.rs"]
 mod generation;
 #[path = "ceremony/importing.rs"]

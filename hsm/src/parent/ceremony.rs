@@ -3,6 +3,8 @@
 //! Each ceremony has its own module process. A new key is fsynced if the module does not do that,
 //! read back in another process, and has signed a challenge, before it is returned.
 
+mod changing;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +15,6 @@ use zeroize::Zeroizing;
 
 use super::connection::load;
 use super::login::log_in;
-use super::module_lock::ModuleLock;
 use super::process::Process;
 use super::{LaunchConfig, SharedPinStore, TokenConfig, softhsm};
 use crate::protocol::HsmRequest;
@@ -109,9 +110,9 @@ impl Ceremony {
         name: &KeyName,
         copyable: bool,
     ) -> Result<NewKey, HsmError> {
-        let request = HsmRequest::Generate {
+        let request = |id| HsmRequest::Generate {
             curve,
-            name: name.clone(),
+            name: name.or_id(id),
             copyable,
         };
         self.create(request, &[]).await
@@ -125,8 +126,9 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if another key has the name, or the token does not accept the key.
     pub async fn import(&mut self, secret: &SecretKey, name: &KeyName) -> Result<NewKey, HsmError> {
-        let request = HsmRequest::Import {
+        let request = |id| HsmRequest::Import {
             public_key: secret.public_key().clone(),
+            id,
             name: name.clone(),
         };
         self.create(request, secret.to_raw().as_slice()).await
@@ -137,7 +139,9 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if the token cannot generate RSA keys.
     pub async fn request(&mut self) -> Result<CopyRequest, HsmError> {
-        let request = self.change(HsmRequest::RequestCopy, &[]).await?;
+        let request = self
+            .change(|id| HsmRequest::RequestCopy { id }, &[])
+            .await?;
         softhsm::sync(&self.config.launch, &self.token)?;
         Ok(request)
     }
@@ -165,9 +169,9 @@ impl Ceremony {
         wrapped: WrappedKey,
         name: &KeyName,
     ) -> Result<NewKey, HsmError> {
-        let request = HsmRequest::Unwrap {
-            wrapped: Box::new(wrapped),
-            name: name.clone(),
+        let request = |id| HsmRequest::Unwrap {
+            wrapped: Box::new(wrapped.clone()),
+            name: name.or_id(id),
         };
         self.create(request, &[]).await
     }
@@ -177,8 +181,8 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if there is no such key, or the token cannot lock it.
     pub async fn lock(&mut self, name: &KeyName) -> Result<NewKey, HsmError> {
-        let name = name.clone();
-        self.create(HsmRequest::Lock { name }, &[]).await
+        self.create(|_id| HsmRequest::Lock { name: name.clone() }, &[])
+            .await
     }
 
     /// Returns the mechanism of the sealing key with this label, if the token has one.
@@ -193,19 +197,16 @@ impl Ceremony {
         self.call(HsmRequest::FindSealingKey { label }, &[]).await
     }
 
-    /// Creates a sealing key, which cannot leave the token.
+    /// Creates a sealing key, which cannot leave the token. Returns its kind, and why it is not a stronger one.
     ///
     /// # Errors
     /// Returns an error if the label is taken, or the key cannot decrypt what it has encrypted.
-    pub async fn make_sealing_key(&mut self, label: &str) -> Result<(), HsmError> {
-        let request = HsmRequest::CreateSealingKey {
-            label: label.to_owned(),
-        };
-        self.change::<()>(request, &[]).await?;
+    pub async fn make_sealing_key(&mut self, label: &str) -> Result<String, HsmError> {
+        let kind = self.create_sealing_key(label).await?;
         self.restart().await?;
         let sealed = self.seal(label, "test", b"secret").await?;
         match self.unseal(label, "test", &sealed).await?.as_slice() {
-            b"secret" => Ok(()),
+            b"secret" => Ok(kind),
             _ => Err(HsmError::unusable(format!(
                 "the key {label:?} of the token does not decrypt what it has encrypted"
             ))),
@@ -258,20 +259,13 @@ impl Ceremony {
         self.process.call(request, secret, TIMEOUT).await
     }
 
-    /// Sends a request that changes the token.
-    async fn change<T: DeserializeOwned>(
-        &self,
-        request: HsmRequest,
-        secret: &[u8],
-    ) -> Result<T, HsmError> {
-        let lock = ModuleLock::open(&self.config, &self.pins).await;
-        let _lock = lock.for_changing().await;
-        self.call(request, secret).await
-    }
-
     /// Creates or changes a key, and reads it back in a new process: SoftHSM's files count, not the
     /// memory of the process that wrote them.
-    async fn create(&mut self, request: HsmRequest, secret: &[u8]) -> Result<NewKey, HsmError> {
+    async fn create(
+        &mut self,
+        request: impl Fn(Vec<u8>) -> HsmRequest,
+        secret: &[u8],
+    ) -> Result<NewKey, HsmError> {
         let new: NewKey = self.change(request, secret).await?;
         self.restart().await?;
         let found = self.find(vec![new.name.clone()]).await?;

@@ -66,7 +66,7 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
         ..package
     };
     let rejected = other.receive(claims, &made.name).await.unwrap_err();
-    assert!(rejected.what.contains("cannot be unwrapped"), "{rejected}");
+    assert!(rejected.what.contains("changed on its way"), "{rejected}");
     assert_eq!(other.keys().await.unwrap(), []);
 }
 

@@ -11,7 +11,7 @@ use super::tokens::{Tokens, named};
 const CRASHES: [(&str, u64); 3] = [("C_CreateObject", 0), ("C_CreateObject", 1), ("C_Sign", 0)];
 
 /// Returns a configuration with the shim, and its fault rules.
-fn shimmed(tokens: &Tokens, label: &str) -> (TokenConfig, FaultRules) {
+pub(crate) fn shimmed(tokens: &Tokens, label: &str) -> (TokenConfig, FaultRules) {
     let faults = FaultRules::new(tokens.dir().with_file_name("faults"));
     let mut config = tokens.config(label);
     for (name, value) in faults.environment(&tokens.module) {
@@ -28,9 +28,12 @@ async fn crash_import(tokens: &Tokens, crash: (&str, u64), secret: &SecretKey, l
     let mut rule = FaultRule::new(crash.0, FaultAction::Crash).times(1);
     rule.skip = crash.1;
     faults.add("crash", &rule);
+    // Like a command that was killed, it cannot clean up.
+    faults.add("away", &FaultRule::new("C_Initialize", FaultAction::Crash));
     let error = token.import(secret, &named(label)).await.unwrap_err();
     assert_eq!(error.kind, HsmErrorKind::Process, "{error}");
     faults.remove("crash");
+    faults.remove("away");
 }
 
 #[tokio::test]

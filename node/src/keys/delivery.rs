@@ -98,6 +98,7 @@ impl Source {
             }
             (Self::Hsm(mut token, name), Receipt::ReadyForHsm(request)) => match token.send(request, &name).await {
                 Ok(wrapped) => Ok(Delivery::Hsm(Box::new(wrapped))),
+                Err(error) if !error.is_refusal() => Err(error.into()),
                 Err(error) => Err(format!(
                     "it cannot leave this HSM ({error}).\nCopy it with the tools of the HSM, then run `quorate key reload` there"
                 )

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use hsm::KeyName;
 use hsm::parent::Ceremony;
+use hsm::{HsmErrorKind, KeyName};
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::keys::sealed::{self, Sealed};
@@ -91,8 +91,11 @@ async fn store(
     if path.exists() {
         let old = Sealed::read(&path)?;
         old.unseal(token).await.map_err(|error| {
+            if error.kind != HsmErrorKind::Unusable {
+                return error.into();
+            }
             ExitError::failed(format!(
-                "{} already exists and cannot be opened ({}); move it away first",
+                "{} already exists and was not opened ({}); to replace it, move it away first",
                 path.display(),
                 error.what
             ))
@@ -123,7 +126,7 @@ async fn seal(
     opened.map_err(|error| {
         let ExitError { exit, what } = error.into();
         let what =
-            format!("the HSM cannot open what it has just sealed ({what}); nothing was written");
+            format!("the HSM did not open what it has just sealed ({what}); nothing was written");
         ExitError::new(exit, what)
     })?;
     Ok(sealed)
@@ -156,9 +159,9 @@ async fn prepare_sealing_key(
             )));
         }
     }
-    token.make_sealing_key(label).await?;
+    let kind = token.make_sealing_key(label).await?;
     output::note(&format!(
-        "created the sealing key {label:?} in the token {name:?}; it cannot leave the HSM"
+        "created the sealing key {label:?} in the token {name:?}; it cannot leave the HSM, and is {kind}"
     ));
     Ok(())
 }
