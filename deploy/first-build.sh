@@ -21,7 +21,7 @@ crates=$!
 
 # A terminal shows one line that changes; a log gets a line every 30 seconds.
 if [ -t 1 ]; then every=1 end='\r'; else every=30 end='\n'; fi
-if [ -n "${ROCKSDB_UNOPTIMIZED:-}" ]; then minutes=3; else minutes=8; fi
+if [ -n "${ROCKSDB_UNOPTIMIZED:-}" ]; then minutes=3; else minutes=7; fi
 start=$(date +%s)
 shown=0
 while kill -0 $rocksdb 2>/dev/null || kill -0 $crates 2>/dev/null; do

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
@@ -27,7 +27,7 @@ const HTTPS: &str = "quorate_https_certificate_seconds_left";
 #[test]
 fn promtool_passes_a_test_of_each_alert() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/alerts.yaml");
-    let mut promtool = Command::new("promtool");
+    let mut promtool = test_kit::command("promtool");
     let output = promtool.args(["test", "rules", file]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     for rule in RULES.split("- alert: ").skip(1) {
@@ -55,7 +55,7 @@ impl Monitor {
             "prometheus" => "--storage.tsdb.path",
             _ => "--storage.path",
         };
-        let mut command = Command::new(program);
+        let mut command = test_kit::command(program);
         if program != "prometheus" {
             command.arg("--cluster.listen-address=");
         }

@@ -36,9 +36,9 @@ fn validated(deploy: &Path) -> (Value, Value) {
     let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("-"));
     if !installed.exists() {
         let new = installed.with_extension("new");
-        let mut pip = Command::new("pip3");
-        pip.args(["install", "--quiet", "--upgrade", "--target"]);
-        run(pip.arg(&new).args(packages));
+        let mut pip = test_kit::command("python3");
+        pip.args(["-m", "pip", "install", "--quiet", "--upgrade", "--target"]);
+        test_kit::download("two validators from PyPI", pip.arg(&new).args(packages));
         fs::rename(new, &installed).unwrap();
     }
     let mut python = Command::new("python3");
@@ -102,7 +102,7 @@ async fn the_container_files_are_valid_and_fit_the_node() {
         dir.path().join("quorate.rules.yaml"),
     )
     .unwrap();
-    run(Command::new("promtool")
+    run(test_kit::command("promtool")
         .args(["check", "config", "prometheus.yml"])
         .current_dir(&dir));
 

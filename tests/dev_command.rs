@@ -148,6 +148,7 @@ fn a_port_in_use_is_named_with_the_option_to_change_it() {
 
 #[tokio::test]
 async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
+    test_kit::need("curl");
     let dir = directory();
     // The printed commands must work when copied.
     let dir = dir.path().join("it's a $HOME");

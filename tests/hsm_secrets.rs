@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use test_kit::contains;
 use tezos::Curve;
 
 use crate::shimmed::Shimmed;
@@ -65,10 +66,8 @@ async fn the_pin_is_in_no_argument_environment_or_log_r32() {
 }
 
 fn holds(bytes: &[u8], pins: &[String]) -> bool {
-    pins.iter().any(|pin| {
-        let windows = |text: &[u8]| bytes.windows(text.len()).any(|window| window == text);
-        windows(pin.as_bytes()) || windows(hex::encode(pin).as_bytes())
-    })
+    pins.iter()
+        .any(|pin| contains(bytes, pin.as_bytes()) || contains(bytes, hex::encode(pin).as_bytes()))
 }
 
 fn proc(process: u32, file: &str) -> Vec<u8> {

@@ -91,7 +91,7 @@ fn check_secrets(world: &World, ceremony: &Ceremony) {
         for (name, secret) in ceremony.secrets() {
             let spelt = secret.reveal();
             let raw = secret.to_raw();
-            let there = |part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
+            let there = |part: &[u8]| test_kit::contains(&bytes, part);
             assert!(
                 !there(spelt.as_bytes()) && !there(raw.as_slice()),
                 "{} holds the secret {name}",

@@ -1,9 +1,8 @@
 //! The load balancer configurations in `deploy/`, with real load balancers and nodes.
 
-use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -11,12 +10,14 @@ use std::time::{Duration, Instant};
 use cli::dev::deadline::{Deadline, wait_for};
 use cli::dev::ports::Ports;
 use client::{Client, Options};
+use futures_util::future::join_all;
 use reqwest::StatusCode;
 use rustix::process::Signal;
+use test_kit::command;
 use tezos::Curve;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::mpsc;
+use tokio::io::{AsyncBufReadExt as _, BufReader, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use crate::raw;
@@ -82,7 +83,8 @@ impl LoadBalancer {
             let dir = world.dir().display();
             text = format!(
                 "pid {dir}/nginx.pid;\ndaemon off;\nmaster_process off;\nevents {{}}\nhttp {{\naccess_log off;\n\
-                 client_body_temp_path {dir}/body;\nproxy_temp_path {dir}/proxy;\n{text}}}\n"
+                 client_body_temp_path {dir}/body;\nproxy_temp_path {dir}/proxy;\nfastcgi_temp_path {dir}/fastcgi;\n\
+                 uwsgi_temp_path {dir}/uwsgi;\nscgi_temp_path {dir}/scgi;\n{text}}}\n"
             );
         }
         let config: PathBuf = world.dir().join(file);
@@ -141,13 +143,6 @@ impl Drop for Process {
         let stopped = self.0.kill().and_then(|()| self.0.wait());
         stopped.unwrap();
     }
-}
-
-/// Returns a command that also finds programs of administrators, as Debian calls them.
-fn command(program: &str) -> Command {
-    let mut command = Command::new(program);
-    command.env("PATH", format!("{}:/usr/sbin", env::var("PATH").unwrap()));
-    command
 }
 
 /// Returns where the nodes serve bakers.
@@ -240,6 +235,50 @@ async fn haproxy_loses_no_request() {
 #[tokio::test]
 async fn nginx_loses_no_request() {
     no_request_is_lost("nginx").await;
+}
+
+/// Passes connections on to a node, and ends them while it is cut. Returns its address.
+async fn cable(node: String, is_cut: watch::Receiver<bool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let (mut node, mut is_cut) = (TcpStream::connect(&node).await.unwrap(), is_cut.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = is_cut.wait_for(|is_cut| *is_cut) => {}
+                    _ = copy_bidirectional(&mut client, &mut node) => {}
+                }
+            });
+        }
+    });
+    address
+}
+
+async fn the_next_request_works_after_all_nodes_failed(program: &str) {
+    let (world, cut) = (
+        World::of(&[Curve::Ed25519]).await,
+        watch::Sender::new(false),
+    );
+    let cables = addresses(&world).into_iter();
+    let cables = join_all(cables.map(|node| cable(node, cut.subscribe()))).await;
+    let balancer = LoadBalancer::start(&world, program, &cables, None).await;
+    balancer.reaches_a_node().await;
+    cut.send_replace(true);
+    assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
+    cut.send_replace(false);
+    assert_eq!(balancer.get().await, Ok(StatusCode::OK));
+}
+
+#[tokio::test]
+async fn haproxy_never_gives_up_on_all_nodes() {
+    the_next_request_works_after_all_nodes_failed("haproxy").await;
+}
+
+#[tokio::test]
+async fn nginx_never_gives_up_on_all_nodes() {
+    the_next_request_works_after_all_nodes_failed("nginx").await;
 }
 
 /// Accepts requests like a node, and ends each connection after the headers, like a node that

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use cli::dev::deadline::wait_for;
-use shim_faults::skip;
 use tempfile::TempDir;
+use test_kit::skip;
 
 use crate::world::{PATIENCE, directory, quorate};
 
 /// Starts `$NAME` with the unit `$UNIT`. Everything ends with the thread that starts it.
 const BOOT: &str = r#"
+umask 022
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
 	[ -e "$hierarchy/cgroup.procs" ] || continue
 	mkdir -p "$hierarchy/$NAME"
@@ -22,11 +23,13 @@ exec setpriv --pdeathsig KILL unshare --mount --pid --fork --kill-child --mount-
 	mount -t tmpfs root root
 	mkdir root/changes root/work root/all
 	mount -t overlay -o lowerdir=/,upperdir=root/changes,workdir=root/work root root/all
+	chmod -R go+rX files
+	chmod go+rx volumes
 	cp -r files/. root/all/
+	install "$QUORATE" root/all/usr/bin/quorate
 	systemd-sysusers --root="$PWD/root/all" --inline "u quorate -"
 	exec systemd-nspawn --quiet --directory=root/all --machine="$NAME" --register=no --keep-unit --link-journal=no \
-		--private-network --bind="$PWD/volumes:/volumes" --bind-ro="$QUORATE:/usr/bin/quorate" \
-		--boot -- --unit="$UNIT"'
+		--private-network --bind="$PWD/volumes:/volumes" --boot -- --unit="$UNIT"'
 "#;
 
 /// The shell of a person who follows a page. It keeps its variables and functions in `/shell`, and continues after errors.
@@ -148,7 +151,7 @@ impl Machine {
     /// Pastes commands into root's shell.
     pub(crate) fn try_paste(&self, commands: &str) -> Result<String, String> {
         fs::write(self.volume("pasted"), [SHELL, commands].concat()).unwrap();
-        self.try_run("env -i HOME=/root PATH=/usr/sbin:/usr/bin bash /volumes/pasted 2>&1")
+        self.try_run("bash /volumes/pasted 2>&1")
     }
 
     #[track_caller]
@@ -183,7 +186,9 @@ fn run_in(process: &str, commands: &str) -> Result<String, String> {
     let output = Command::new("nsenter")
         .args(["--target", process])
         .args(namespaces)
-        .args(["--", "sh", "-euc", commands])
+        // Like a login: nothing of the caller, such as its proxy or umask, holds there.
+        .args(["--", "env", "-i", "HOME=/root", "PATH=/usr/sbin:/usr/bin"])
+        .args(["sh", "-euc", &format!("umask 022\n{commands}")])
         .current_dir("/")
         .output()
         .unwrap();

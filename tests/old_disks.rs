@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -12,8 +11,20 @@ use crate::world::{directory, quorate};
 /// Mounts file systems that no other process sees, also without the rights of root, and runs commands.
 /// Returns their exit codes and output.
 fn run_with_mounts(dir: &Path, script: &str) -> String {
-    let output = Command::new("unshare")
-        .args(["--user", "--map-root-user", "--mount", "sh", "-euc"])
+    let shell = || {
+        let mut unshare = test_kit::command("unshare");
+        unshare.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
+        unshare
+    };
+    if !shell()
+        .arg("mount -t tmpfs memory /tmp")
+        .status()
+        .unwrap()
+        .success()
+    {
+        test_kit::cannot_run("this user may not mount in a user namespace");
+    }
+    let output = shell()
         .arg(format!(
             "quorate() {{ timeout 60 $QUORATE --config node1/node.toml \"$@\" && echo exit 0 || echo exit $?; }}\n{script}"
         ))

@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 use std::thread;
 
 use node::http_client;
@@ -211,7 +210,7 @@ fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
         writeln!(text, "      - {{ expr: '{query}', eval_time: {end}s }}").unwrap();
     }
     fs::write(&file, text).unwrap();
-    let mut promtool = Command::new("promtool");
+    let mut promtool = test_kit::command("promtool");
     let output = promtool.args(["test", "rules"]).arg(&file).output();
     // The file expects no results, so promtool prints all of them:
     // `got: {alertname="QuorateNoLeader", job="quorate AllOff"} 1.5E+01, {...`

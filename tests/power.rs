@@ -1,6 +1,5 @@
 //! A leader whose UPS runs on its battery transfers leadership, with Network UPS Tools (NUT).
 
-use std::env;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -50,17 +49,12 @@ impl UpsServer {
     }
 
     fn run(dir: &Path, program: &str, arguments: &[&str]) -> Child {
-        let user = env::var("USER").unwrap_or_else(|_| "root".to_owned());
-        Command::new(program)
-            // Debian's upsd in /usr/sbin needs a system-wide configuration.
-            .env(
-                "PATH",
-                format!("/lib/nut:{}:/usr/sbin", env::var("PATH").unwrap()),
-            )
+        let user = Command::new("id").arg("-un").output().unwrap().stdout;
+        test_kit::command(program)
             .env("NUT_CONFPATH", dir)
             .env("NUT_STATEPATH", dir)
             .env("NUT_ALTPIDPATH", dir)
-            .args(["-u", &user])
+            .args(["-u", String::from_utf8(user).unwrap().trim()])
             .args(arguments)
             .stdout(Stdio::null())
             .stderr(Stdio::null())

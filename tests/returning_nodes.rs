@@ -12,7 +12,7 @@ use tezos::Curve;
 
 use crate::new_node::{NewNode, configure};
 use crate::upgrade::earlier_builds;
-use crate::world::{Outcome, PATIENCE, World, attestation, insist, level_round, plan, quorate};
+use crate::world::{Outcome, PATIENCE, World, attestation, insist, level_round, plan};
 
 /// The last level that the lost cluster signs. No backup contains it.
 const LAST: u32 = 150;
@@ -159,14 +159,10 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
     is_shown(&mut world, &keys).await;
 }
 
-/// An earlier version does not understand the order. Without an earlier build, the upgrade test says
-/// that it is missing.
+/// An earlier version does not understand the order.
 #[tokio::test]
 async fn an_old_node_of_an_earlier_version_is_shown_r39() {
     let earlier = earlier_builds().remove(0);
-    if earlier == Path::new(quorate()) {
-        return;
-    }
     let plan = Plan {
         program: earlier,
         ..plan(&[Curve::Ed25519])

@@ -171,7 +171,7 @@ fn public_directory() -> TempDir {
 #[tokio::test]
 async fn commands_of_root_leave_no_files_of_root() {
     if !rustix::process::geteuid().is_root() {
-        return shim_faults::skip("only root can change the owner of a file");
+        return test_kit::skip("only root can change the owner of a file");
     }
     let dir = public_directory();
     write_password(dir.path());

@@ -104,7 +104,8 @@ fn three_commands_make_a_cluster() {
         "{served}"
     );
     site.write(5, "haproxy.cfg", &served);
-    site.sh(5, "PATH=$PATH:/usr/sbin haproxy -c -f haproxy.cfg")
+    let haproxy = test_kit::need("haproxy");
+    site.sh(5, &format!("{} -c -f haproxy.cfg", haproxy.display()))
         .unwrap();
     assert_eq!(
         site.sh(1, "grep -rl $SECRET ../*/data ../*/node.*"),

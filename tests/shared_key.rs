@@ -14,7 +14,6 @@ use raft_store::disk;
 use serde_json::Value;
 use tezos::{Curve, EncryptedSecretKey, Kind, PublicKey, SecretKey, Signature};
 
-use crate::stopped_node::softhsm;
 use crate::world::{CHAIN, Outcome, PATIENCE, World, attestation, insist, plan};
 
 /// An account of octez's sandbox signs the requests.
@@ -334,9 +333,6 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
 
 #[tokio::test]
 async fn an_hsm_seals_a_share() {
-    if softhsm().is_none() {
-        return;
-    }
     let plan = Plan {
         settings: SETTINGS,
         tokens: vec![2],

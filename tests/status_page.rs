@@ -15,7 +15,7 @@ use crate::world::{PATIENCE, World, attestation, directory, plan};
 pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
     let profile = directory();
     let screenshot = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png"));
-    let mut chromium = Command::new("chromium");
+    let mut chromium = Command::from(test_kit::command("chromium"));
     chromium.args([
         "--headless",
         "--disable-gpu",

@@ -147,7 +147,7 @@ impl StoppedNode {
 pub(crate) fn softhsm() -> Option<PathBuf> {
     let found = shim_faults::softhsm();
     if found.is_none() {
-        shim_faults::skip("SoftHSM is not installed: deploy/prerequisites.sh test");
+        test_kit::skip("SoftHSM is not installed");
     }
     found
 }

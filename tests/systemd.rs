@@ -5,7 +5,6 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::Command;
 
 use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
@@ -36,14 +35,14 @@ fn systemd_accepts_the_units_and_their_sandbox() {
         fs::write(&unit, text).unwrap();
         units.push(unit);
     }
-    let verified = Command::new("systemd-analyze")
+    let verified = test_kit::command("systemd-analyze")
         .arg("verify")
         .args(&units)
         .output();
     let verified = verified.unwrap();
     let errors = String::from_utf8_lossy(&verified.stderr);
     assert!(verified.status.success() && errors.is_empty(), "{errors}");
-    let security = Command::new("systemd-analyze")
+    let security = test_kit::command("systemd-analyze")
         .args(["security", "--offline=true", EXPOSURE_MAX])
         .arg(units.first().unwrap())
         .output()

@@ -95,11 +95,12 @@ fn taquito_makes_the_committed_cases() {
 /// Returns a new directory with the scripts. Node.js finds the npm packages in its parent, where
 /// they are installed once for each lock file.
 fn installed() -> TempDir {
+    test_kit::need("node");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
     let version = Digest::of(include_bytes!("taquito/package-lock.json"));
     let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("taquito-{version}"));
     fs::create_dir_all(&packages).unwrap();
-    // Tests in other processes wait here, at most until the deadline of npm.
+    // Tests in other processes wait here, at most until the deadline of the download.
     let lock = File::create(packages.join("lock")).unwrap();
     lock.lock().unwrap();
     let done = packages.join("installed");
@@ -107,8 +108,9 @@ fn installed() -> TempDir {
         for file in PACKAGES {
             fs::copy(source.join(file), packages.join(file)).unwrap();
         }
-        let npm = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"];
-        run(&packages, "300", &npm, "");
+        let mut npm = test_kit::command("npm");
+        npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]);
+        test_kit::download("taquito from npm", npm.current_dir(&packages));
         File::create(done).unwrap();
     }
     let directory = TempDir::new_in(&packages).unwrap();
@@ -133,7 +135,7 @@ fn run(directory: &Path, seconds: &str, command: &[&str], input: &str) -> String
         .unwrap();
     assert!(
         output.status.success(),
-        "{command:?} failed (`deploy/prerequisites.sh test` installs Node.js and npm): {}",
+        "{command:?} failed: {}",
         String::from_utf8_lossy(&output.stderr)
     );
     String::from_utf8(output.stdout).unwrap()

@@ -277,6 +277,7 @@ async fn a_sealed_file_of_format_2_opens_r34() {
         pkcs11-tool --module "$1" --read-object --type pubkey --label quorate-seal --output-file rsa.der >&2
         { printf 'quorate sealed 2 %s' "$2" | openssl dgst -sha256 -binary; printf %s "$3"; } |
             openssl pkeyutl -encrypt -pubin -keyform DER -inkey rsa.der -pkeyopt rsa_padding_mode:oaep"#;
+    let [_, _] = ["pkcs11-tool", "openssl"].map(test_kit::need);
     let encrypted = std::process::Command::new("sh")
         .args(["-ec", script, "sh"])
         .arg(shim_faults::softhsm().unwrap())

@@ -13,13 +13,14 @@ use tezos::Curve;
 use crate::replace_nodes::bake;
 use crate::world::{PATIENCE, World, more, plan, quorate};
 
-/// Returns the paths of the earlier builds that `make test` has made, the oldest first. Without them, the
-/// tests use the current one.
+/// Returns the paths of the earlier builds that `make test-all` has made, the oldest first.
 pub(crate) fn earlier_builds() -> Vec<PathBuf> {
-    let paths = env::var("QUORATE_EARLIER_BUILDS").unwrap_or_default();
-    let mut paths: Vec<_> = paths.split_whitespace().map(PathBuf::from).collect();
-    if paths.is_empty() {
-        paths.push(quorate().into());
+    let Ok(paths) = env::var("QUORATE_EARLIER_BUILDS") else {
+        test_kit::cannot_run("only `make test-all` compiles earlier versions");
+    };
+    let paths: Vec<_> = paths.lines().map(PathBuf::from).collect();
+    if !paths.iter().all(|path| path.exists()) {
+        test_kit::cannot_run("git lacks the commits of earlier versions; use a whole clone");
     }
     paths
 }
@@ -60,8 +61,7 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
         assert!(is_done, "{status}");
         restart(&mut world, id, Path::new(quorate())).await;
         let status = world.quorate(id, &["cluster", "status"]).await;
-        let is_mixed = earlier != Path::new(quorate()) && count < 3;
-        assert_eq!(status.contains("different versions"), is_mixed, "{status}");
+        assert_eq!(status.contains("different versions"), count < 3, "{status}");
     }
     more(&signed, 20).await;
     let logs = world.cluster.nodes().iter().map(NodeProcess::log);

@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use crate::checker::Checker;
 use crate::raw;
 
-/// Runs one cluster at a time. Several would slow each other down.
+/// Runs one cluster at a time under plain `cargo test`, which knows nothing about their load.
 static TURN: Mutex<()> = Mutex::const_new(());
 
 pub(crate) const CHAIN: ChainId = ChainId(*b"test");
@@ -98,6 +98,9 @@ impl World {
 
     /// Creates the files of a cluster in a new directory, but for those that `fill` writes there.
     pub(crate) async fn stopped(plan: Plan, fill: impl FnOnce(&Path)) -> Self {
+        if !plan.tokens.is_empty() && shim_faults::softhsm().is_none() {
+            test_kit::cannot_run("SoftHSM is not installed");
+        }
         let turn = TURN.lock().await;
         let dir = directory();
         fill(dir.path());
@@ -288,9 +291,10 @@ pub(crate) fn quorate() -> &'static str {
     env!("CARGO_BIN_EXE_quorate")
 }
 
-/// Creates a directory next to the build. `/tmp` may be a tmpfs, which nodes refuse.
+/// Creates a directory in which nodes can run.
 pub(crate) fn directory() -> TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
+    let beside_the_build = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    tempfile::tempdir_in(test_kit::place_for_nodes(beside_the_build)).unwrap()
 }
 
 pub(crate) fn level_round(level: u32, round: u32) -> LevelRound {

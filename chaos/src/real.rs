@@ -108,8 +108,9 @@ fn start(
     chosen: &[Scenario],
 ) -> Result<ExitCode, ScenarioError> {
     let dir = results_dir();
-    stale::sweep(&dir);
-    let scratch = Scratch::of_this_process(&dir);
+    let place = test_kit::place_for_nodes(&dir);
+    stale::sweep(place);
+    let scratch = Scratch::of_this_process(place);
     let runner = create_runner(&dir, &scratch)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -172,7 +173,9 @@ async fn run_all(
     if tally.passed() == 0 && tally.failed() == 0 {
         screen::note("nothing was tested: all scenarios were skipped");
     }
-    Ok(if tally.is_ok() && written.is_ok() {
+    // `make test` reports a skipped scenario itself.
+    let may_skip = env::var_os(test_kit::SKIPS).is_some() && tally.failed() == 0;
+    Ok(if (tally.is_ok() || may_skip) && written.is_ok() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -189,17 +192,11 @@ fn remove_old_results(file: &Path) -> Result<(), ScenarioError> {
     }
 }
 
-/// Counts a scenario. A skipped one counts as failed in CI only.
 fn count(row: &ScenarioResult, tally: &mut Tally) {
     match &row.outcome {
         ScenarioOutcome::Held | ScenarioOutcome::FoundAsExpected(_) => tally.count(true),
         ScenarioOutcome::Broken | ScenarioOutcome::Failed(_) => tally.count(false),
-        ScenarioOutcome::Skipped(reason) => {
-            report::skip(&row.name, reason);
-            if env::var_os("CI").is_some() {
-                tally.count(false);
-            }
-        }
+        ScenarioOutcome::Skipped(reason) => test_kit::skip(reason),
     }
 }
 

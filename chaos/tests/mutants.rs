@@ -13,7 +13,7 @@ const ONLY: &str = "QUORATE_MUTANT";
 
 #[test]
 fn the_simulation_catches_every_mutant() {
-    let seeds = env::var(SEEDS).map_or(10, |seeds| seeds.parse().unwrap());
+    let seeds = env::var(SEEDS).map_or(40, |seeds| seeds.parse().unwrap());
     let options = Options {
         seeds,
         only: env::var(ONLY).ok(),

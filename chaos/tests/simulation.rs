@@ -20,8 +20,8 @@ fn failures(outcome: &Outcome) -> String {
     violations.chain(unexplained).collect::<Vec<_>>().join("\n")
 }
 
-/// Covers R1-R11, R13-R16, R18-R21, R23, R25, R30, R31 and R33. `make test` also runs 200 seeds
-/// with `quorate-chaos sim`.
+/// Covers R1-R11, R13-R16, R18-R21, R23, R25, R30, R31 and R33. `make test-all` also runs 200
+/// seeds with `quorate-chaos sim`.
 #[test]
 fn every_theme_keeps_all_promises() {
     for theme in Theme::value_variants() {

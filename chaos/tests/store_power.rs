@@ -19,8 +19,7 @@ mod interrupted;
 
 use std::{
     env,
-    fs::{File, OpenOptions},
-    io::{BufRead as _, BufReader, Write as _},
+    io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     thread,
@@ -184,7 +183,7 @@ struct Machine {
 impl Machine {
     fn start(options: Options) -> Option<Self> {
         if let Err(error) = lossyfs::available() {
-            skip(&error.to_string());
+            test_kit::skip(&error.to_string());
             return None;
         }
         let directory = tempfile::tempdir().unwrap();
@@ -360,21 +359,4 @@ async fn this_test_notices_a_disk_that_lies() {
     machine.control.reboot(Survival::Drop, 0);
     let found = look(&machine.path()).await.unwrap();
     assert_eq!((found.vote, found.last), (0, None), "{heard:?}");
-}
-
-/// Reports a skipped test. `make test` counts the lines of the file in `QUORATE_SKIPS`.
-fn skip(reason: &str) {
-    println!("SKIP: {reason}");
-    assert!(
-        env::var_os("CI").is_none(),
-        "nothing may skip in CI: {reason}"
-    );
-    if let Some(file) = env::var_os("QUORATE_SKIPS") {
-        let mut skips: File = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(file)
-            .unwrap();
-        writeln!(skips, "SKIP: {reason}").unwrap();
-    }
 }

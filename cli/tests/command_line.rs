@@ -22,7 +22,10 @@ struct TestDir {
 impl TestDir {
     fn new() -> Self {
         let test_dir = Self {
-            dir: TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
+            dir: TempDir::new_in(test_kit::place_for_nodes(
+                env!("CARGO_TARGET_TMPDIR").as_ref(),
+            ))
+            .unwrap(),
         };
         test_dir.password(PASSWORD);
         let config = "data_dir = \"data\"\n\

@@ -17,8 +17,6 @@ mod archive;
 mod entries;
 #[path = "kill_store/interrupted.rs"]
 mod interrupted;
-#[path = "store/skip/mod.rs"]
-mod skip;
 
 use std::{
     env, fs,
@@ -220,7 +218,7 @@ fn strace_works() -> bool {
         .status()
         .is_ok_and(|status| status.success());
     if !works {
-        skip::skip("strace is missing or may not trace (apt-get install strace)");
+        test_kit::skip("strace is missing or may not trace (apt-get install strace)");
     }
     works
 }

@@ -53,6 +53,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new() -> Self {
+        let [_, _] = ["script", "curl"].map(test_kit::need);
         let free = std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes())
             .take(100)
             .find_map(|[a, b, ..]| {

@@ -6,18 +6,16 @@
     reason = "this module prints to the terminal"
 )]
 
-use std::fs::OpenOptions;
-use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use super::scenario::Scenario;
 use crate::results::{ScenarioOutcome, ScenarioResult, Tally};
 
-/// Prints the names and descriptions of scenarios.
+/// Prints the names and descriptions of scenarios, with a tab between them for `run-tests`.
 pub(super) fn list(scenarios: &[Scenario]) {
     for scenario in scenarios {
-        println!("{:<36} {}", scenario.name, scenario.text);
+        println!("{:<36}\t{}", scenario.name, scenario.text);
     }
 }
 
@@ -54,19 +52,6 @@ pub(super) fn progress(tally: &Tally) {
         tally.failed(),
         tally.elapsed().as_secs()
     );
-}
-
-/// Prints that a scenario was skipped, and counts it for `make test`.
-pub(super) fn skip(name: &str, reason: &str) {
-    let text = format!("SKIP: {name}: {reason}");
-    println!("{text}");
-    if let Some(file) = std::env::var_os("QUORATE_SKIPS") {
-        let opened = OpenOptions::new().create(true).append(true).open(file);
-        let written = opened.and_then(|mut file| writeln!(file, "{text}"));
-        if let Err(error) = written {
-            eprintln!("cannot count the skipped scenario: {error}");
-        }
-    }
 }
 
 /// Prints a table with one row for each scenario.

@@ -22,7 +22,7 @@ pub(crate) struct Scenario {
     pub(crate) needs: &'static [Need],
     /// Whether it breaks more than Quorate can survive. Then the checker must find a violation.
     pub(crate) must_fail: bool,
-    /// Ends a scenario that hangs. Several times longer than the scenario takes on an idle machine.
+    /// Ends a scenario that hangs. Several times longer than the scenario takes beside other tests.
     pub(crate) limit: Duration,
     /// Runs it. All faults must have ended at the end, except on nodes in `lost`.
     pub(crate) run: for<'a> fn(&'a mut ScenarioContext) -> ScenarioFuture<'a>,
@@ -40,7 +40,7 @@ pub(crate) enum Need {
 }
 
 /// The usual time limit.
-pub(crate) const LIMIT: Duration = Duration::from_secs(90);
+pub(crate) const LIMIT: Duration = Duration::from_secs(300);
 
 impl Need {
     /// Returns what is missing; `None` if the machine has it.

@@ -38,15 +38,16 @@ pub(super) fn all() -> Vec<Scenario> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
+    /// `--only NAME` must choose one scenario.
     #[test]
     fn every_scenario_has_a_unique_name_and_a_description() {
-        let names: BTreeSet<&str> = all().iter().map(|scenario| scenario.name).collect();
-        assert_eq!(names.len(), all().len());
         for scenario in all() {
+            let chosen = all()
+                .into_iter()
+                .filter(|it| it.name.contains(scenario.name));
+            assert_eq!(chosen.count(), 1, "{}", scenario.name);
             assert!(scenario.text.ends_with('.'), "{}", scenario.name);
         }
     }

@@ -8,7 +8,7 @@ use super::control_group;
 use crate::screen;
 
 /// The prefix of a run's directory. The process ID follows.
-const PREFIX: &str = "run-";
+const PREFIX: &str = "quorate-run-";
 
 /// The process name of this program.
 const THIS_PROGRAM: &str = "quorate-chaos";
@@ -106,10 +106,10 @@ mod tests {
         let own = std::process::id();
         let parent = std::os::unix::process::parent_id();
         for name in [
-            "run-4294967295".to_owned(),
-            format!("run-{own}"),
-            format!("run-{parent}"),
-            "run-kept".to_owned(),
+            "quorate-run-4294967295".to_owned(),
+            format!("quorate-run-{own}"),
+            format!("quorate-run-{parent}"),
+            "quorate-run-kept".to_owned(),
             "histories".to_owned(),
         ] {
             fs::create_dir(out.path().join(name)).unwrap();
@@ -121,13 +121,13 @@ mod tests {
         };
         let comm = fs::read_to_string(format!("/proc/{parent}/comm")).unwrap();
         let mut dead = vec![
-            out.path().join("run-4294967295"),
-            out.path().join(format!("run-{own}")),
+            out.path().join("quorate-run-4294967295"),
+            out.path().join(format!("quorate-run-{own}")),
         ];
         dead.sort();
         assert_eq!(of(comm.trim_end()), dead);
         // Another program has the process ID now.
-        dead.push(out.path().join(format!("run-{parent}")));
+        dead.push(out.path().join(format!("quorate-run-{parent}")));
         dead.sort();
         assert_eq!(of("another program"), dead);
         assert!(stale(&out.path().join("none"), PREFIX, THIS_PROGRAM).is_empty());
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn the_directory_of_an_interrupted_run_is_removed() {
         let out = tempfile::tempdir().unwrap();
-        let directory = out.path().join("run-4294967295");
+        let directory = out.path().join("quorate-run-4294967295");
         fs::create_dir_all(directory.join("7/node1/data")).unwrap();
         assert_eq!(remove(&directory).unwrap(), 0);
         assert!(!directory.exists());

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// Counts tests, and prints the result like `cargo test`, because `.ci/run` reads it.
+/// Counts tests, and prints the result like `cargo test`.
 #[derive(Clone, Copy, Debug)]
 pub struct Tally {
     started: Instant,

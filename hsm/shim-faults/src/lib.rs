@@ -20,8 +20,6 @@ mod code;
 mod rule;
 mod rules;
 
-use std::fs::OpenOptions;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
@@ -74,29 +72,4 @@ pub fn softhsm() -> Option<PathBuf> {
     .into_iter()
     .map(PathBuf::from)
     .find(|path| path.exists())
-}
-
-/// Reports that a test cannot run on this machine. `make test` counts the lines of the file in
-/// `QUORATE_SKIPS`.
-///
-/// # Panics
-/// Panics in CI, where no test may be skipped, and if the file cannot be written.
-#[expect(
-    clippy::panic,
-    clippy::print_stdout,
-    reason = "for tests: a test that is skipped without notice cannot fail"
-)]
-pub fn skip(reason: &str) {
-    println!("SKIP: {reason}");
-    assert!(
-        env::var_os("CI").is_none(),
-        "no test may be skipped in CI: {reason}"
-    );
-    if let Some(path) = env::var_os("QUORATE_SKIPS") {
-        let file = OpenOptions::new().create(true).append(true).open(&path);
-        let written = file.and_then(|mut file| writeln!(file, "SKIP: {reason}"));
-        if let Err(error) = written {
-            panic!("{}: {error}", path.display());
-        }
-    }
 }

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use hsm::NewKey;
 use lossyfs::{Control, Mount, Options, Survival};
-use shim_faults::skip;
 use tempfile::TempDir;
+use test_kit::skip;
 use tezos::{Curve, PublicKey, SecretKey};
 
 use super::tokens::{PIN, Tokens, named};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use hsm::parent::{Ceremony, LaunchConfig, LoginLock, PinStore, Timeouts, TokenConfig, initialize};
 use hsm::{KeyName, Pin, Token, TokenName};
-use shim_faults::skip;
 use tempfile::TempDir;
+use test_kit::skip;
 
 pub(crate) const PIN: &[u8] = b"1234-user";
 pub(crate) const SO_PIN: &[u8] = b"5678-officer";
@@ -56,7 +56,7 @@ impl Tokens {
 
     fn with(dir: PathBuf, home: TempDir) -> Option<Self> {
         let Some(module) = shim_faults::softhsm() else {
-            skip("SoftHSM is not installed: deploy/prerequisites.sh test");
+            skip("SoftHSM is not installed");
             return None;
         };
         fs::create_dir(&dir).unwrap();

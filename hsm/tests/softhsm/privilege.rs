@@ -78,7 +78,7 @@ async fn its_own_user_cannot_trace_a_module_process_r32() {
     let mut config = token.patient();
     if geteuid().is_root() {
         if Command::new("setpriv").arg("--version").output().is_err() {
-            return skip("setpriv is not installed: deploy/prerequisites.sh test");
+            return skip("setpriv is not installed");
         }
         // Copies, because only root can read the build directory.
         let program = token.path().join("hsm-child");

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hsm::parent::{Ceremony, Module};
 use hsm::{HsmErrorKind, KeyName};
-use shim_faults::skip;
+use test_kit::skip;
 use tezos::Curve;
 
 use crate::pins::TestPins;

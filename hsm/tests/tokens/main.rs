@@ -22,11 +22,12 @@ mod trial;
 mod waiting;
 
 use hsm::KeyName;
+use shim_faults::FaultAction;
 use shim_faults::FaultAction::{
     GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return,
     WrongClock,
 };
-use shim_faults::{FaultAction, skip};
+use test_kit::skip;
 use tezos::Curve;
 
 use device::Device;

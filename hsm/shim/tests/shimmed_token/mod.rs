@@ -9,8 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use shim_faults::{FaultRules, skip};
+use shim_faults::FaultRules;
 use tempfile::TempDir;
+use test_kit::skip;
 
 /// The steps that give a signer a key.
 pub(crate) const READY: [&str; 4] = ["initialize", "open", "login", "generate"];
@@ -27,7 +28,7 @@ impl ShimmedToken {
     /// Skips the test without SoftHSM.
     pub(crate) fn start() -> Option<Self> {
         let Some(module) = shim_faults::softhsm() else {
-            skip("SoftHSM is not installed: deploy/prerequisites.sh test");
+            skip("SoftHSM is not installed");
             return None;
         };
         let home = tempfile::tempdir().unwrap();

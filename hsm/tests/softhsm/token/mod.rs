@@ -24,7 +24,7 @@ use tempfile::TempDir;
 use tezos::Curve;
 
 pub(crate) use pins::TestPins;
-pub(crate) use shim_faults::skip;
+pub(crate) use test_kit::skip;
 pub(crate) use waiting::{
     PATIENCE, eventually, eventually_within, failed, key, retry, signed, signs_again, until, works,
 };
@@ -56,7 +56,7 @@ impl Token {
     /// Does the same with another PIN.
     pub(crate) fn with_pin(pin: &[u8]) -> Option<Self> {
         if shim_faults::softhsm().is_none() {
-            skip("SoftHSM is not installed: deploy/prerequisites.sh test");
+            skip("SoftHSM is not installed");
             return None;
         }
         if Command::new("pkcs11-tool")
@@ -64,7 +64,7 @@ impl Token {
             .output()
             .is_err()
         {
-            skip("pkcs11-tool is not installed: deploy/prerequisites.sh test");
+            skip("pkcs11-tool is not installed");
             return None;
         }
         let home = tempfile::tempdir().unwrap();

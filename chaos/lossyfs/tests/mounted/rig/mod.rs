@@ -74,27 +74,10 @@ impl Rig {
 /// Returns whether this machine can mount FUSE file systems. Prints a message if not.
 pub(crate) fn possible() -> bool {
     lossyfs::available()
-        .inspect_err(|error| skip(&error.to_string()))
+        .inspect_err(|error| test_kit::skip(&error.to_string()))
         .is_ok()
 }
 
 pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
-}
-
-/// Reports a skipped test. `make test` counts the lines of the file in `QUORATE_SKIPS`.
-fn skip(reason: &str) {
-    println!("SKIP: {reason}");
-    assert!(
-        std::env::var_os("CI").is_none(),
-        "nothing may skip in CI: {reason}"
-    );
-    if let Some(file) = std::env::var_os("QUORATE_SKIPS") {
-        let mut skips = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(file)
-            .unwrap();
-        writeln!(skips, "SKIP: {reason}").unwrap();
-    }
 }

@@ -1,0 +1,90 @@
+//! What the tests of all crates share. Above all, a test can say what this machine lacks. `make test`
+//! names such a test as skipped, and in CI as failed.
+
+#![expect(
+    clippy::exit,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "this is a part of each test"
+)]
+
+use std::env;
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::{self, Command};
+
+/// The variable with the file for the reasons. Only `run-tests` sets it, which gives each test a
+/// separate process.
+pub const SKIPS: &str = "QUORATE_SKIPS";
+
+/// Reports that a test, or a part of it, cannot run on this machine. The caller continues.
+///
+/// # Panics
+/// Panics if the reason cannot be stored, because the test would count as passed.
+pub fn skip(reason: &str) {
+    println!("SKIP: {reason}");
+    if let Some(path) = env::var_os(SKIPS) {
+        let file = OpenOptions::new().create(true).append(true).open(&path);
+        if let Err(error) = file.and_then(|mut file| writeln!(file, "{reason}")) {
+            panic!("{}: {error}", path.display());
+        }
+    }
+}
+
+/// Skips the rest of a test.
+///
+/// # Panics
+/// Panics with the reason under plain `cargo test`, where the process has other tests too.
+pub fn cannot_run(reason: &str) -> ! {
+    skip(reason);
+    match env::var_os(SKIPS) {
+        Some(_) => process::exit(0),
+        None => panic!("{reason}"),
+    }
+}
+
+/// Finds a program, also where Debian has those of administrators. Skips the rest of the test
+/// without it.
+pub fn need(program: &str) -> PathBuf {
+    let path = env::var_os("PATH").unwrap_or_default();
+    // Debian's upsd in /usr/sbin needs a system-wide configuration.
+    let dirs = [PathBuf::from("/lib/nut")].into_iter();
+    let dirs = dirs.chain(env::split_paths(&path));
+    dirs.chain([PathBuf::from("/usr/sbin")])
+        .map(|dir| dir.join(program))
+        .find(|file| file.is_file())
+        .unwrap_or_else(|| cannot_run(&format!("{program} is not installed")))
+}
+
+/// Returns a command for a program that the test [needs](need).
+pub fn command(program: &str) -> Command {
+    Command::new(need(program))
+}
+
+/// Runs a command that downloads something. Skips the rest of the test if it fails or takes four
+/// minutes, as it does without a network.
+pub fn download(what: &str, command: &Command) {
+    let mut limited = Command::new("timeout");
+    limited.args(["--kill-after=5", "240"]);
+    limited.arg(command.get_program()).args(command.get_args());
+    limited.current_dir(command.get_current_dir().unwrap_or_else(|| Path::new(".")));
+    if !limited.status().is_ok_and(|status| status.success()) {
+        cannot_run(&format!("cannot download {what}"));
+    }
+}
+
+/// Returns whether `part` is in `bytes`. A loop in a test is not optimized, and takes minutes for the
+/// files of three nodes.
+pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    memchr::memmem::find(bytes, part).is_some()
+}
+
+/// Returns where to create the directories of nodes: `wanted`, unless that leaves no room for the
+/// path of a Unix socket, which has at most 107 bytes. `/tmp` may be a tmpfs, which nodes refuse.
+pub fn place_for_nodes(wanted: &Path) -> &Path {
+    match wanted.as_os_str().len() <= 50 {
+        true => wanted,
+        false => Path::new("/var/tmp"),
+    }
+}

@@ -1,0 +1,137 @@
+//! Says which tests `make test` leaves to `make test-all`, and which tests keep a core busy. Each
+//! entry of a list is the beginning of a test's name.
+
+use std::time::Duration;
+
+/// After this time, a test is ended. It is several times what the longest one takes on a busy
+/// machine.
+pub(crate) const LIMIT: Duration = Duration::from_secs(600);
+
+/// The options of `quorate-chaos sim`, for one test each.
+pub(crate) const SCHEDULES: [&str; 7] = [
+    "--seed 1 --count 40",
+    "--seed 41 --count 40",
+    "--seed 81 --count 40",
+    "--seed 121 --count 40",
+    "--seed 161 --count 40",
+    "--theme shares --count 20",
+    "--theme traitor --count 60",
+];
+
+/// A fixed seed, so each run has the same faults. `make chaos-long` uses new seeds.
+pub(crate) const SCENARIO_SEED: &str = "11";
+
+/// The test that writes the report of the fault tests.
+pub(crate) const REPORT: &str = "chaos-report";
+
+/// What needs a rare program, or repeats a proof many times.
+const REST: &[&str] = &[
+    "chaos-",
+    // Earlier builds
+    "promises::returning_nodes::an_old_node_of_an_earlier_version",
+    "promises::upgrade::",
+    // Other tokens than SoftHSM
+    "tokens::a_tpm_",
+    "tokens::chip::",
+    "tokens::kryoptic_",
+    "tokens::nss_",
+    // systemd
+    "promises::keys_page::",
+    "promises::late_start::",
+    "promises::moving_in::",
+    "promises::systemd::systemd_accepts",
+    // Prometheus
+    "promises::alerts::",
+    "promises::containers::",
+    "promises::outages::each_outage",
+    // Chromium
+    "promises::status_page::",
+    "promises::witness::a_finding_disables",
+    "promises::witness::today::every_node_shows",
+    // nginx, dnsmasq and Network UPS Tools
+    "promises::load_balancers::haproxy_finds_nodes",
+    "promises::load_balancers::nginx_",
+    "promises::power::",
+];
+
+/// The exceptions: the fault tests of `make test`.
+const QUICK: &[&str] = &[
+    "chaos-run::power cut of",
+    "chaos-sim::--seed 1 ",
+    "chaos-sim::--theme shares",
+];
+
+/// These keep a core busy.
+const COMPUTES: &[&str] = &["chaos-", "simulation::", "examples"];
+
+/// These take a minute or more. They start first, so that none runs alone at the end.
+const LONG: &[&str] = &[
+    "chaos-mutants::",
+    "chaos-run::flipped bits",
+    "chaos-run::kill -9",
+    "chaos-run::planned",
+    "kill_store::interrupted::",
+    "promises::earlier_data::",
+    "promises::hsm_outages::every_key",
+    "promises::replace_nodes::a_replacement_survives",
+    "promises::setup::later::the_last_machine",
+    "promises::upgrade::",
+    "promises::witness::runs::",
+    "softhsm::pin::a_pin_with_unclear_errors",
+];
+
+/// Which tests to run.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+pub(crate) enum Suite {
+    /// Those of `make test`
+    Quick,
+    /// The others
+    Rest,
+    /// Both
+    All,
+}
+
+/// What a test does most of the time.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Load {
+    Waits,
+    Computes,
+    /// It reads the results of all others.
+    Last,
+}
+
+impl Suite {
+    pub(crate) fn has(self, name: &str) -> bool {
+        let is_quick = lists(QUICK, name) || !lists(REST, name);
+        self == Self::All || is_quick == (self == Self::Quick)
+    }
+}
+
+pub(crate) fn load(name: &str) -> Load {
+    match name {
+        REPORT => Load::Last,
+        _ if lists(COMPUTES, name) => Load::Computes,
+        _ => Load::Waits,
+    }
+}
+
+pub(crate) fn is_long(name: &str) -> bool {
+    lists(LONG, name)
+}
+
+fn lists(list: &[&str], name: &str) -> bool {
+    list.iter().any(|start| name.starts_with(start))
+}
+
+/// Checks that each entry fits one of these tests, so that a new name moves no test to another list.
+pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
+    let is_old = |start: &&&str| !names.clone().any(|name| name.starts_with(**start));
+    match [REST, QUICK, COMPUTES, LONG]
+        .into_iter()
+        .flatten()
+        .find(is_old)
+    {
+        Some(start) => Err(format!("no test begins with {start:?}; update {}", file!())),
+        None => Ok(()),
+    }
+}

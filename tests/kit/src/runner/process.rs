@@ -1,0 +1,198 @@
+//! The process of one test, and all that it starts.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::future::poll_fn;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::plan;
+
+/// How long a test has to unmount its disks after SIGTERM.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// A test: a command that ends with 0.
+#[derive(Debug)]
+pub(crate) struct Test {
+    pub(crate) name: String,
+    /// The program and its arguments.
+    pub(crate) words: Vec<OsString>,
+    pub(crate) variables: Vec<(&'static str, OsString)>,
+    pub(crate) dir: PathBuf,
+    pub(crate) limit: Duration,
+}
+
+/// How a test ended.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum Outcome {
+    Passed,
+    Skipped(String),
+    Failed(String),
+}
+
+/// A test that has ended.
+#[derive(Debug)]
+pub(crate) struct Ended {
+    pub(crate) name: String,
+    pub(crate) outcome: Outcome,
+    pub(crate) took: Duration,
+    /// The processor time of the test, and of the processes that it has waited for.
+    pub(crate) computed: Duration,
+    pub(crate) log: PathBuf,
+}
+
+/// A test that runs. Dropping it kills all its processes.
+#[derive(Debug)]
+pub(crate) struct Running {
+    pub(crate) test: Test,
+    child: Child,
+    started: Instant,
+    log: PathBuf,
+    /// When it got SIGTERM, and why.
+    stopped: Option<(Instant, String)>,
+}
+
+impl Test {
+    pub(crate) fn new(
+        name: impl Into<String>,
+        program: impl Into<OsString>,
+        arguments: impl IntoIterator<Item: Into<OsString>>,
+    ) -> Self {
+        let (name, arguments) = (name.into(), arguments.into_iter().map(Into::into));
+        Self {
+            words: [program.into()].into_iter().chain(arguments).collect(),
+            variables: Vec::new(),
+            dir: PathBuf::from("."),
+            limit: plan::LIMIT,
+            name,
+        }
+    }
+
+    /// Starts the test in a new session. There it has no terminal that could stop it, and its
+    /// processes can be found, even those in other process groups.
+    pub(crate) fn start(self, log: &Path) -> io::Result<Running> {
+        let out = File::create(log)?;
+        let child = Command::new("setsid")
+            .args(&self.words)
+            .envs(self.variables.clone())
+            .env(test_kit::SKIPS, skips(log))
+            .current_dir(&self.dir)
+            .stdin(Stdio::null())
+            .stdout(out.try_clone()?)
+            .stderr(out)
+            .spawn()?;
+        Ok(Running {
+            test: self,
+            child,
+            started: Instant::now(),
+            log: log.to_owned(),
+            stopped: None,
+        })
+    }
+}
+
+impl Running {
+    /// Returns the result if the test has ended. Ends it if its time is over.
+    pub(crate) fn check(&mut self) -> io::Result<Option<Ended>> {
+        let before = processor_time_of_children();
+        let status = self.child.try_wait()?;
+        let outcome = match (status, &self.stopped) {
+            // A process in a file system that hangs may never end.
+            (None, Some((at, _))) if at.elapsed() < GRACE => return Ok(None),
+            (_, Some((_, why))) => Outcome::Failed(why.clone()),
+            (None, None) => {
+                if self.started.elapsed() > self.test.limit {
+                    self.stop(&format!(
+                        "it hung, and was ended after {:?}",
+                        self.test.limit
+                    ));
+                }
+                return Ok(None);
+            }
+            (Some(status), None) if !status.success() => Outcome::Failed(status.to_string()),
+            (Some(_), None) => match fs::read_to_string(skips(&self.log)) {
+                Ok(reasons) => Outcome::Skipped(reasons.lines().next().unwrap_or_default().into()),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Outcome::Passed,
+                Err(error) => return Err(error),
+            },
+        };
+        Ok(Some(Ended {
+            name: self.test.name.clone(),
+            outcome,
+            took: self.started.elapsed(),
+            computed: processor_time_of_children().saturating_sub(before),
+            log: self.log.clone(),
+        }))
+    }
+
+    /// Asks the test to end. It has failed for this reason.
+    pub(crate) fn stop(&mut self, why: &str) {
+        if self.stopped.is_none() {
+            self.stopped = Some((Instant::now(), why.to_owned()));
+            kill_process(Pid::from_child(&self.child), Signal::TERM).ok();
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.child.kill().ok();
+        let session = Pid::from_child(&self.child);
+        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            let id = entry.file_name().to_str().and_then(|id| id.parse().ok());
+            if let Some(id) = id.and_then(Pid::from_raw)
+                && stat_field(&entry.path(), SESSION) == u64::try_from(session.as_raw_pid()).ok()
+            {
+                kill_process(id, Signal::KILL).ok();
+            }
+        }
+    }
+}
+
+fn skips(log: &Path) -> PathBuf {
+    log.with_extension("skipped")
+}
+
+/// The numbers of fields in `/proc/PID/stat`, as in proc(5).
+const SESSION: usize = 6;
+const TIMES_OF_CHILDREN: [usize; 2] = [16, 17];
+
+fn stat_field(process: &Path, number: usize) -> Option<u64> {
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    // The second field is the name, which may contain anything.
+    let (_, rest) = stat.rsplit_once(") ")?;
+    rest.split(' ').nth(number - 3)?.parse().ok()
+}
+
+fn processor_time_of_children() -> Duration {
+    let ticks = TIMES_OF_CHILDREN.map(|number| stat_field(Path::new("/proc/self"), number));
+    Duration::from_millis(10 * ticks.into_iter().flatten().sum::<u64>())
+}
+
+/// Returns a future that ends when a signal asks this process to end. A signal that was ignored at
+/// the start stays ignored, as `nohup` expects.
+pub(crate) fn interrupted() -> io::Result<impl Future<Output = ()>> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
+    let ignored = u64::from_str_radix(ignored.unwrap_or_default().trim(), 16);
+    let ignored = ignored.map_err(io::Error::other)?;
+    let mut signals = Vec::new();
+    for kind in [Signal::HUP, Signal::INT, Signal::TERM].map(Signal::as_raw) {
+        if ignored & (1 << (kind - 1)) == 0 {
+            signals.push(signal(SignalKind::from_raw(kind))?);
+        }
+    }
+    Ok(poll_fn(move |context| {
+        let mut polled = signals.iter_mut().map(|it| it.poll_recv(context));
+        match polled.any(|poll| poll.is_ready()) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    }))
+}

@@ -1,0 +1,180 @@
+//! Decides when each test starts.
+
+use std::cmp::Reverse;
+use std::io;
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::plan::{self, Load};
+use crate::process::{Ended, Running, Test};
+
+/// How often to look for tests that have ended.
+const POLL: Duration = Duration::from_millis(5);
+
+/// How many tests may run at the same time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Places {
+    all: usize,
+    /// For tests that keep a core busy.
+    computing: usize,
+}
+
+impl Places {
+    pub(crate) fn new(cores: usize, jobs: Option<NonZeroUsize>) -> Self {
+        // More clusters than these would wait for one disk.
+        let cores = cores.min(8);
+        Self {
+            all: jobs.map_or(3 * cores, NonZeroUsize::get),
+            computing: cores,
+        }
+    }
+
+    fn may_start(self, test: &Test, running: &[Running], waiting: usize) -> bool {
+        let computes = |it: &&Running| plan::load(&it.test.name) == Load::Computes;
+        match plan::load(&test.name) {
+            _ if running.len() >= self.all => false,
+            Load::Last => running.is_empty() && waiting == 1,
+            Load::Computes => running.iter().filter(computes).count() < self.computing,
+            Load::Waits => true,
+        }
+    }
+}
+
+/// Runs the tests, and calls `report` at the end of each. After `stop`, it ends those that run, and
+/// starts no other.
+pub(crate) async fn run(
+    mut waiting: Vec<Test>,
+    places: Places,
+    logs: &Path,
+    stop: impl Future<Output = ()>,
+    mut report: impl FnMut(Ended),
+) -> io::Result<()> {
+    waiting.sort_by_cached_key(|test| Reverse(plan::is_long(&test.name)));
+    let (mut running, mut stop, mut is_stopped) = (Vec::new(), pin!(stop), false);
+    while !(waiting.is_empty() && running.is_empty()) {
+        let may_start = |test: &Test| places.may_start(test, &running, waiting.len());
+        if let Some(next) = waiting.iter().position(may_start) {
+            let test = waiting.remove(next);
+            let name = test.name.replace(|it: char| !it.is_alphanumeric(), "_");
+            running.push(test.start(&logs.join(name).with_extension("log"))?);
+        }
+        if is_stopped {
+            tokio::time::sleep(POLL).await;
+        } else if timeout(POLL, &mut stop).await.is_ok() {
+            is_stopped = true;
+            waiting.clear();
+            running.iter_mut().for_each(|it| it.stop("interrupted"));
+        }
+        for mut test in std::mem::take(&mut running) {
+            match test.check()? {
+                Some(ended) => report(ended),
+                None => running.push(test),
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::future::pending;
+    use std::time::Instant;
+
+    use super::*;
+    use crate::process::Outcome;
+
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    fn shell(name: &str, script: &str, dir: &Path) -> Test {
+        let mut test = Test::new(name, "sh", ["-c", script]);
+        (test.dir, test.limit) = (dir.to_owned(), PATIENCE);
+        test
+    }
+
+    async fn outcomes(
+        tests: Vec<Test>,
+        dir: &Path,
+        stop: impl Future<Output = ()>,
+    ) -> Vec<(String, Outcome)> {
+        let mut all = Vec::new();
+        let report = |ended: Ended| all.push((ended.name, ended.outcome));
+        let places = Places::new(1, NonZeroUsize::new(2));
+        run(tests, places, dir, stop, report).await.unwrap();
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        all
+    }
+
+    async fn until(what: &str, holds: impl Fn() -> bool) {
+        let started = Instant::now();
+        while !holds() {
+            assert!(started.elapsed() < PATIENCE, "{what}");
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    fn failed(name: &str, why: &str) -> (String, Outcome) {
+        (name.to_owned(), Outcome::Failed(why.to_owned()))
+    }
+
+    #[tokio::test]
+    async fn a_test_passes_fails_or_is_skipped() {
+        let dir = tempfile::tempdir().unwrap();
+        let tests = [
+            ("a", "true"),
+            ("b", "exit 3"),
+            ("c", "echo no FUSE >$QUORATE_SKIPS"),
+            ("d", "echo no FUSE >$QUORATE_SKIPS; exit 4"),
+        ];
+        let tests = tests.map(|(name, script)| shell(name, script, dir.path()));
+        let expected = [
+            ("a".to_owned(), Outcome::Passed),
+            failed("b", "exit status: 3"),
+            ("c".to_owned(), Outcome::Skipped("no FUSE".to_owned())),
+            failed("d", "exit status: 4"),
+        ];
+        assert_eq!(
+            outcomes(tests.into(), dir.path(), pending()).await,
+            expected
+        );
+    }
+
+    #[tokio::test]
+    async fn a_test_that_hangs_is_ended_and_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut test = shell("a", "trap '' TERM; sleep 600", dir.path());
+        test.limit = Duration::from_secs(1);
+        let expected = [failed("a", "it hung, and was ended after 1s")];
+        assert_eq!(outcomes(vec![test], dir.path(), pending()).await, expected);
+    }
+
+    #[tokio::test]
+    async fn an_interruption_ends_all_processes_of_a_test() {
+        let dir = tempfile::tempdir().unwrap();
+        // `timeout` starts a process group, like a node.
+        let script = "timeout 600 sh -c 'echo $$ >new; mv new id; exec sleep 600' & wait";
+        let (test, id) = (shell("a", script, dir.path()), dir.path().join("id"));
+        let stop = until("the test starts", || id.exists());
+        let expected = [failed("a", "interrupted")];
+        assert_eq!(outcomes(vec![test], dir.path(), stop).await, expected);
+        let program = format!("/proc/{}/exe", fs::read_to_string(&id).unwrap().trim());
+        until("its child ends", || fs::read_link(&program).is_err()).await;
+    }
+
+    #[tokio::test]
+    async fn tests_run_together_and_the_report_after_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let tests = [
+            (plan::REPORT, "test -e done"),
+            ("a", "until [ -e b ]; do sleep 0.1; done; touch done"),
+            ("b", "touch b"),
+        ];
+        let tests = tests.map(|(name, script)| shell(name, script, dir.path()));
+        let all = outcomes(tests.into(), dir.path(), pending()).await;
+        assert_eq!(all.iter().filter(|it| it.1 == Outcome::Passed).count(), 3);
+    }
+}

@@ -1,0 +1,138 @@
+//! Prints each result, and the last lines.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::Duration;
+
+use crate::process::{Ended, Outcome};
+
+/// How much of the output of a failed test is printed. Its log has all.
+const LINES_SHOWN: usize = 200;
+
+/// The results so far.
+#[derive(Debug, Default)]
+pub(crate) struct Summary {
+    planned: usize,
+    /// Whether a skipped test is a failure.
+    is_ci: bool,
+    passed: usize,
+    failed: Vec<String>,
+    /// The names of the tests, by reason.
+    skipped: BTreeMap<String, Vec<String>>,
+}
+
+impl Summary {
+    pub(crate) fn new(planned: usize, is_ci: bool) -> Self {
+        Self {
+            planned,
+            is_ci,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn add(&mut self, ended: Ended) {
+        let (name, log) = (ended.name, ended.log.display());
+        let (took, computed) = (ended.took.as_secs_f64(), ended.computed.as_secs_f64());
+        let line = format!("{took:6.1} s {computed:6.1} s cpu  {name}");
+        match ended.outcome {
+            Outcome::Passed => {
+                println!("ok   {line}");
+                self.passed += 1;
+            }
+            Outcome::Skipped(why) if self.is_ci => {
+                println!("FAIL {line}: {why}");
+                let why = format!("no test may be skipped in CI: {why}");
+                self.failed.push(format!("{name}: {why}"));
+            }
+            Outcome::Skipped(why) => {
+                println!("SKIP {line}: {why}");
+                self.skipped.entry(why).or_default().push(name);
+            }
+            Outcome::Failed(why) => {
+                println!("FAIL {line}: {why}");
+                let output = fs::read(&ended.log).unwrap_or_default();
+                let output = String::from_utf8_lossy(&output);
+                let hidden = output.lines().count().saturating_sub(LINES_SHOWN);
+                let shown = output.lines().skip(hidden);
+                shown.for_each(|line| println!("    | {line}"));
+                self.failed.push(format!("{name}: {why}\n    see {log}"));
+            }
+        }
+    }
+
+    pub(crate) fn is_ok(&self) -> bool {
+        self.failed.is_empty() && self.not_started() == 0
+    }
+
+    /// Returns the last lines. `.ci/run` adds up the very last one.
+    pub(crate) fn text(&self, build: Duration, tests: Duration) -> String {
+        let mut lines = vec![String::new()];
+        for (why, names) in &self.skipped {
+            lines.push(format!("SKIPPED: {why}"));
+            lines.extend(names.iter().map(|name| format!("    {name}")));
+        }
+        lines.extend(self.failed.iter().map(|test| format!("FAILED: {test}")));
+        if self.not_started() > 0 {
+            lines.push(format!("{} tests did not start", self.not_started()));
+        }
+        let [all, build, tests] = [build + tests, build, tests].map(minutes);
+        lines.push(format!(
+            "It took {all}: {build} for packages and the build, {tests} for the tests."
+        ));
+        let (passed, failed, skipped) = (self.passed, self.failed.len(), self.skipped());
+        lines.push(format!(
+            "{passed} passed, {failed} failed, {skipped} skipped"
+        ));
+        lines.join("\n")
+    }
+
+    fn skipped(&self) -> usize {
+        self.skipped.values().map(Vec::len).sum()
+    }
+
+    fn not_started(&self) -> usize {
+        self.planned - self.passed - self.failed.len() - self.skipped()
+    }
+}
+
+fn minutes(time: Duration) -> String {
+    format!("{} min {} s", time.as_secs() / 60, time.as_secs() % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_a_skip(planned: usize, is_ci: bool) -> Summary {
+        let mut summary = Summary::new(planned, is_ci);
+        for outcome in [Outcome::Passed, Outcome::Skipped("no FUSE".to_owned())] {
+            summary.add(Ended {
+                name: "power_cut".to_owned(),
+                outcome,
+                took: Duration::ZERO,
+                computed: Duration::ZERO,
+                log: "log".into(),
+            });
+        }
+        summary
+    }
+
+    #[test]
+    fn a_skipped_test_is_named_and_fails_only_in_ci() {
+        let (summary, time) = (with_a_skip(2, false), Duration::from_secs(45));
+        let expected = "\nSKIPPED: no FUSE\n    power_cut\n\
+            It took 1 min 30 s: 0 min 45 s for packages and the build, 0 min 45 s for the tests.\n\
+            1 passed, 0 failed, 1 skipped";
+        assert_eq!(summary.text(time, time), expected);
+        assert!(summary.is_ok());
+        let summary = with_a_skip(2, true);
+        assert!(!summary.is_ok());
+        let text = summary.text(time, time);
+        assert!(text.ends_with("1 passed, 1 failed, 0 skipped"), "{text}");
+    }
+
+    #[test]
+    fn a_run_that_left_out_a_test_fails() {
+        assert!(!with_a_skip(3, false).is_ok());
+    }
+}
