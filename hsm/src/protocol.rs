@@ -63,6 +63,8 @@ pub(crate) enum HsmRequest {
     },
     /// Generates the RSA key pair that a key can be wrapped for → `CopyRequest`.
     RequestCopy { id: Vec<u8> },
+    /// Deletes that key pair → `()`.
+    CloseCopy { fingerprint: String },
     /// Wraps a key for a request → `WrappedKey`.
     Wrap { request: CopyRequest, name: KeyName },
     /// Unwraps a key → `NewKey`.

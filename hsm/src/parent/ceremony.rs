@@ -173,7 +173,18 @@ impl Ceremony {
             wrapped: Box::new(wrapped.clone()),
             name: name.or_id(id),
         };
-        self.create(request, &[]).await
+        let new = self.create(request, &[]).await?;
+        // Only now: until the key is read back, a failure deletes it, and the next try needs the request.
+        let fingerprint = wrapped.request;
+        let closed = self.call_alone::<()>(HsmRequest::CloseCopy { fingerprint }, &[]);
+        closed.await.map_err(|error| {
+            let name = &new.name;
+            error.context(format!(
+                "the {name} was stored, but its request may be left"
+            ))
+        })?;
+        softhsm::sync(&self.config.launch, &self.token)?;
+        Ok(new)
     }
 
     /// Makes it permanently impossible to copy a key.

@@ -66,6 +66,33 @@ async fn one_failure_leaves_exactly_one_new_key() {
     check(6);
 }
 
+/// Without the request, the wrapped key could not be opened again.
+#[tokio::test]
+async fn a_received_key_stays_if_deleting_its_request_crashes() {
+    let Some(tokens) = Tokens::new() else { return };
+    let (mut token, faults) = open(&tokens).await;
+    let made = token
+        .generate(Curve::P256, &named("made"), true)
+        .await
+        .unwrap();
+    let request = token.request().await.unwrap();
+    let wrapped = token.send(request, &made.name).await.unwrap();
+    faults.add(
+        "crash",
+        &FaultRule::new("C_DestroyObject", FaultAction::Crash).times(1),
+    );
+    let name = KeyName {
+        id: None,
+        ..named("copy")
+    };
+    let error = token.receive(wrapped, &name).await.unwrap_err();
+    assert_eq!(
+        tokens.open("one").await.keys().await.unwrap().len(),
+        2,
+        "{error}"
+    );
+}
+
 #[tokio::test]
 async fn one_failure_does_not_lead_to_a_weaker_sealing_key() {
     let Some(tokens) = Tokens::new() else { return };

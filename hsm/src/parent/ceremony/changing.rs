@@ -88,7 +88,9 @@ impl Ceremony {
             self.undo(&id).await.map_err(|failed| HsmError {
                 // No other kind of key may follow: it would log in again after a failed login.
                 cause: Cause::Outage,
-                ..failed.context(format!("{error}, and a part of the new key may be left"))
+                ..failed.context(format!(
+                    "{error}, and if that try has created a part of a key, it is left"
+                ))
             })?;
             let is_stuck = matches!(error.kind, HsmErrorKind::Process | HsmErrorKind::TimedOut);
             if is_stuck || tries == TRIES {
@@ -107,7 +109,7 @@ impl Ceremony {
         self.call_alone(HsmRequest::Discard { id }, &[]).await
     }
 
-    async fn call_alone<T: DeserializeOwned>(
+    pub(super) async fn call_alone<T: DeserializeOwned>(
         &self,
         request: HsmRequest,
         secret: &[u8],
