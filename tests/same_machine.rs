@@ -181,6 +181,15 @@ async fn commands_of_root_leave_no_files_of_root() {
     for file in [&data, &dir.path().join("password")] {
         chown(file, Some(OTHER_USER), Some(OTHER_USER)).unwrap();
     }
+    // The umask may hide them from other users.
+    configure(1, dir.path());
+    for (name, mode) in [("node1", 0o755), ("node1/node.toml", 0o644)] {
+        fs::set_permissions(dir.path().join(name), Permissions::from_mode(mode)).unwrap();
+    }
+    // And the program too.
+    let program = dir.path().join("quorate");
+    fs::copy(quorate(), &program).unwrap();
+    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     let mut node = created(dir.path()).await;
     node.process.start().unwrap();
     node.runs(&["cluster", "bootstrap", "--single", &node.member])
@@ -208,7 +217,7 @@ async fn commands_of_root_leave_no_files_of_root() {
             .arg(node.process.config())
             // /tmp may be in memory.
             .env("QUORATE_PARENT_PID", std::process::id().to_string())
-            .stdin(File::open(quorate()).unwrap())
+            .stdin(File::open(&program).unwrap())
             .output();
         let (code, text) = said(run.unwrap());
         assert_ne!(code, Some(0), "{command}: {text}");

@@ -45,13 +45,27 @@ pub enum Unavailable {
     /// `fusermount3` is missing, which other users than root need.
     #[error("not root, and there is no fusermount3; install the package fuse3")]
     Helper,
+    /// Everything is installed, but the system refuses the mount.
+    #[error("this user may not mount with FUSE here: {0}")]
+    Forbidden(io::Error),
 }
 
-/// Checks whether FUSE file systems can be mounted here.
+/// Checks whether FUSE file systems can be mounted here. It mounts one, because a container may have
+/// the device without the right to use it.
 ///
 /// # Errors
 /// Returns what is missing.
 pub fn available() -> Result<(), Unavailable> {
+    installed()?;
+    let point = tempfile::tempdir().map_err(Unavailable::Forbidden)?;
+    match Mount::start(&point, Options::default()) {
+        Ok(_unmounted) => Ok(()),
+        Err(MountError::Unavailable(missing)) => Err(missing),
+        Err(MountError::Point { error, .. }) => Err(Unavailable::Forbidden(error)),
+    }
+}
+
+fn installed() -> Result<(), Unavailable> {
     OpenOptions::new()
         .read(true)
         .write(true)
@@ -167,7 +181,7 @@ impl Drop for Mount {
 
 /// Returns the full path of the directory. A mount on a file would fail later and less clearly.
 pub(crate) fn directory(point: &Path) -> Result<PathBuf, MountError> {
-    available()?;
+    installed()?;
     let refused = |error| MountError::Point {
         point: point.to_owned(),
         error,

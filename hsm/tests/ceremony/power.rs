@@ -1,7 +1,5 @@
 //! Cuts the power right after a key was created, with the token on a `lossyfs` disk.
 
-use std::process::Command;
-
 use hsm::NewKey;
 use lossyfs::{Control, Mount, Options, Survival};
 use tempfile::TempDir;
@@ -113,7 +111,7 @@ async fn a_power_cut_loses_a_key_that_other_programs_made() {
     let Some(rig) = Rig::start() else { return };
     rig.tokens.initialize("one").await.unwrap();
     let launch = rig.tokens.launch();
-    let made = Command::new("pkcs11-tool")
+    let made = test_kit::command("pkcs11-tool")
         .arg("--module")
         .arg(&rig.tokens.module)
         .args(["--token-label", "one", "--login", "--pin"])

@@ -203,10 +203,10 @@ fn modes_and_times_are_kept() {
     let file = OpenOptions::new()
         .create_new(true)
         .write(true)
-        .mode(0o640)
+        .mode(0o700) // not the default, and no usual umask changes it
         .open(rig.path("file"))
         .unwrap();
-    assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o640);
+    assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o700);
     fs::set_permissions(rig.path("file"), Permissions::from_mode(0o400)).unwrap();
     file.sync_all().unwrap();
     rig.sync_root();
