@@ -186,7 +186,7 @@ fn run_in(process: &str, commands: &str) -> Result<String, String> {
     let output = Command::new("nsenter")
         .args(["--target", process])
         .args(namespaces)
-        // Like a login: nothing of the caller, such as its proxy or umask, holds there.
+        // The proxy and the umask of this process must not reach the machine.
         .args(["--", "env", "-i", "HOME=/root", "PATH=/usr/sbin:/usr/bin"])
         .args(["sh", "-euc", &format!("umask 022\n{commands}")])
         .current_dir("/")

@@ -1,5 +1,5 @@
-//! What the tests of all crates share. Above all, a test can say what this machine lacks. `make test`
-//! names such a test as skipped, and in CI as failed.
+//! Helpers for the tests of all crates. With them, a test can say what this machine lacks: `make test`
+//! then names it as skipped, and in CI as failed.
 
 #![expect(
     clippy::exit,

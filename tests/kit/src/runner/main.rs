@@ -69,16 +69,7 @@ async fn run(args: &Args) -> Result<bool> {
     let (logs, results) = (target.join("test-logs"), target.join("chaos/results"));
     empty(&logs)?;
     empty(&results)?;
-    // A test that was ended leaves its directories behind.
-    for entry in fs::read_dir(target.join("tmp"))
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        if entry.file_name().as_encoded_bytes().starts_with(b".tmp") {
-            fs::remove_dir_all(entry.path()).ok();
-        }
-    }
+    remove_leftovers(&target.join("tmp"));
 
     let mut tests = find::all(args.suite, programs, &results)?;
     let is_wanted = |name: &str| args.only.iter().any(|part| name.contains(part));
@@ -102,4 +93,16 @@ fn empty(dir: &Path) -> Result<()> {
         fs::remove_dir_all(dir)?;
     }
     Ok(fs::create_dir_all(dir)?)
+}
+
+/// Removes the temporary directories of tests that were ended. Newer ones may belong to a plain `cargo test`.
+fn remove_leftovers(dir: &Path) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let changed = entry.metadata().and_then(|found| found.modified());
+        let age = changed.ok().and_then(|changed| changed.elapsed().ok());
+        let is_temporary = entry.file_name().as_encoded_bytes().starts_with(b".tmp");
+        if is_temporary && age > Some(Duration::from_hours(24)) {
+            fs::remove_dir_all(entry.path()).ok();
+        }
+    }
 }

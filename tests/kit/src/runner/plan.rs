@@ -24,7 +24,7 @@ pub(crate) const SCENARIO_SEED: &str = "11";
 /// The test that writes the report of the fault tests.
 pub(crate) const REPORT: &str = "chaos-report";
 
-/// What needs a rare program, or repeats a proof many times.
+/// The tests that need a rare program, or repeat a proof many times.
 const REST: &[&str] = &[
     "chaos-",
     // Earlier builds
@@ -64,12 +64,13 @@ const QUICK: &[&str] = &[
 /// These keep a core busy.
 const COMPUTES: &[&str] = &["chaos-", "simulation::", "examples"];
 
-/// These take a minute or more. They start first, so that none runs alone at the end.
+/// These take a minute or more, alone or together. They start first, so that none runs alone at the end.
 const LONG: &[&str] = &[
     "chaos-mutants::",
     "chaos-run::flipped bits",
     "chaos-run::kill -9",
     "chaos-run::planned",
+    "chaos-run::power cut of",
     "kill_store::interrupted::",
     "promises::earlier_data::",
     "promises::hsm_outages::every_key",

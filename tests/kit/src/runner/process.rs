@@ -79,6 +79,7 @@ impl Test {
     pub(crate) fn start(self, log: &Path) -> io::Result<Running> {
         let out = File::create(log)?;
         let child = Command::new("setsid")
+            .args(["setpriv", "--pdeathsig", "KILL", "--"])
             .args(&self.words)
             .envs(self.variables.clone())
             .env(test_kit::SKIPS, skips(log))
