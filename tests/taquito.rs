@@ -95,7 +95,18 @@ fn taquito_makes_the_committed_cases() {
 /// Returns a new directory with the scripts. Node.js finds the npm packages in its parent, where
 /// they are installed once for each lock file.
 fn installed() -> TempDir {
-    test_kit::need("node");
+    let is_new = [
+        "-e",
+        "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)",
+    ];
+    if !test_kit::command("node")
+        .args(is_new)
+        .status()
+        .unwrap()
+        .success()
+    {
+        test_kit::cannot_run("taquito needs Node.js 18 or newer");
+    }
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
     let version = Digest::of(include_bytes!("taquito/package-lock.json"));
     let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("taquito-{version}"));
