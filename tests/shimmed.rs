@@ -80,9 +80,9 @@ impl Shimmed {
                     let mut hashes = cluster.keys().iter().map(PublicKey::hash);
                     hashes.all(|hash| node.can_sign.get(&hash) == Some(&true))
                 });
-                match able.count() {
-                    3 => Ok(()),
-                    few => Err(format!("node {asked} knows it of {few}")),
+                match able.map(|node| node.id).collect::<Vec<_>>() {
+                    all if all.len() == 3 => Ok(()),
+                    few => Err(format!("node {asked} knows it only of the nodes {few:?}")),
                 }
             });
             heard.await.unwrap();
