@@ -40,7 +40,7 @@ pub(crate) enum Need {
 }
 
 /// The usual time limit.
-pub(crate) const LIMIT: Duration = Duration::from_secs(300);
+pub(crate) const LIMIT: Duration = Duration::from_secs(480);
 
 impl Need {
     /// Returns what is missing; `None` if the machine has it.

@@ -34,7 +34,7 @@ pub(crate) fn all(suite: Suite, programs: &Path, results: &Path) -> Result<Vec<T
 }
 
 fn of_cargo(selection: &str) -> Result<Vec<Test>> {
-    let build = "build --workspace --locked --quiet --message-format json-render-diagnostics";
+    let build = "build --workspace --locked --message-format json-render-diagnostics";
     let mut cargo = Command::new("cargo");
     let built = output(cargo.args(build.split(' ').chain(selection.split(' '))))?;
     let mut tests = Vec::new();
