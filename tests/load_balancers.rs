@@ -281,6 +281,30 @@ async fn nginx_never_gives_up_on_all_nodes() {
     the_next_request_works_after_all_nodes_failed("nginx").await;
 }
 
+/// octez repeats a request only after 502.
+async fn the_answer_is_502_while_all_nodes_hang(program: &str) {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let balancer = LoadBalancer::ready(&world, program).await;
+    (1..=3).for_each(|id| world.node(id).signal(Signal::STOP).unwrap());
+    // A thread of a node may answer once more before it stops.
+    let fails = async || match balancer.get().await? {
+        StatusCode::OK => Err("a node answers".to_owned()),
+        status => Ok(status),
+    };
+    let status = wait_for("a failure", PATIENCE, fails).await.unwrap();
+    assert_eq!(status, StatusCode::BAD_GATEWAY);
+}
+
+#[tokio::test]
+async fn haproxy_answers_502_while_all_nodes_hang() {
+    the_answer_is_502_while_all_nodes_hang("haproxy").await;
+}
+
+#[tokio::test]
+async fn nginx_answers_502_while_all_nodes_hang() {
+    the_answer_is_502_while_all_nodes_hang("nginx").await;
+}
+
 /// Accepts requests like a node, and ends each connection after the headers, like a node that
 /// crashes. Returns its address and the headers of all POST requests, in lower case.
 async fn crashing_node() -> (String, mpsc::UnboundedReceiver<Vec<String>>) {

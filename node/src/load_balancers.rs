@@ -44,8 +44,8 @@ pub fn update(config: &Config) -> [String; 2] {
 
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
     let (signer, ops) = (signer.port(), ops.port());
-    let from = |file: &str| -> Vec<String> {
-        let first = file.lines();
+    let from = |file: &str, start: &str| -> Vec<String> {
+        let first = file.lines().filter(|line| line.trim().starts_with(start));
         let first =
             first.filter(|line| line.contains(EXAMPLE) || line.contains(EXAMPLE_STANDS_FOR));
         let of_nodes = first.flat_map(|line| {
@@ -68,9 +68,13 @@ fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> V
     [
         title("now write the new nodes into your load balancer and Prometheus, instead of the old ones"),
         title("HAProxy, in `backend quorate`:"),
-        from(HAPROXY),
-        title("or nginx:"),
-        from(NGINX),
+        from(HAPROXY, "server"),
+        title("or nginx, in `map`:"),
+        from(NGINX, EXAMPLE_STANDS_FOR),
+        title("and in `upstream quorate`:"),
+        from(NGINX, "server"),
+        title("and in the second `server`:"),
+        from(NGINX, "listen"),
         title("Prometheus, in `scrape_configs`:"),
         vec![prometheus],
     ]
@@ -92,9 +96,9 @@ mod tests {
         let found = lines
             .iter()
             .filter(|line| examples.contains(&line.as_str()));
-        let titles_and_prometheus = 5;
+        let titles_and_prometheus = 7;
         assert_eq!(found.count() + titles_and_prometheus, lines.len());
-        assert!(lines.len() >= 6 + titles_and_prometheus, "{lines:#?}");
+        assert_eq!(lines.len(), 15 + titles_and_prometheus, "{lines:#?}");
 
         let moved = new_lines(&[("n4".to_owned(), "[fd00::4]")], port(1), port(2)).join("\n");
         for part in [" n4 [fd00::4]:1 check port 2", "[\"[fd00::4]:2\"]"] {
