@@ -174,14 +174,15 @@ impl Ceremony {
             name: name.or_id(id),
         };
         let new = self.create(request, &[]).await?;
-        // Only now: until the key is read back, a failure deletes it, and the next try needs the request.
+        // The request is deleted last, because each new try needs it.
         let fingerprint = wrapped.request;
         let closed = self.call_alone::<()>(HsmRequest::CloseCopy { fingerprint }, &[]);
         closed.await.map_err(|error| {
             let name = &new.name;
-            error.context(format!(
-                "the {name} was stored, but its request may be left"
-            ))
+            let what = format!(
+                "the {name} is stored, but its copy request may be left ({error}); run `quorate key reload`"
+            );
+            HsmError { what, ..error }
         })?;
         softhsm::sync(&self.config.launch, &self.token)?;
         Ok(new)

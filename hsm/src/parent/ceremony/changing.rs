@@ -88,9 +88,7 @@ impl Ceremony {
             self.undo(&id).await.map_err(|failed| HsmError {
                 // No other kind of key may follow: it would log in again after a failed login.
                 cause: Cause::Outage,
-                ..failed.context(format!(
-                    "{error}, and if that try has created a part of a key, it is left"
-                ))
+                ..failed.context(format!("{error}, and a part of a key may be left"))
             })?;
             let is_stuck = matches!(error.kind, HsmErrorKind::Process | HsmErrorKind::TimedOut);
             if is_stuck || tries == TRIES {
