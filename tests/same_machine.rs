@@ -186,7 +186,7 @@ async fn commands_of_root_leave_no_files_of_root() {
     for (name, mode) in [("node1", 0o755), ("node1/node.toml", 0o644)] {
         fs::set_permissions(dir.path().join(name), Permissions::from_mode(mode)).unwrap();
     }
-    // And the program too.
+    // It may also hide the program.
     let program = dir.path().join("quorate");
     fs::copy(quorate(), &program).unwrap();
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();

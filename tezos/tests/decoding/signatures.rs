@@ -36,7 +36,8 @@ fn signatures_of_taquito_are_reproduced_and_verified_r14() {
         }
         assert_eq!(public.hash().to_string(), text(&entry, "public_key_hash"));
     }
-    assert_eq!(made, 31);
+    // The other two are from a public chain.
+    assert_eq!((made, cases::of("signatures").len()), (31, 33));
 }
 
 #[test]
