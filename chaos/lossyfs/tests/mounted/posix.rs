@@ -225,6 +225,8 @@ fn modes_and_times_are_kept() {
         fs::metadata(rig.path("file")).unwrap().modified().unwrap(),
         then
     );
+    // Otherwise only root would get as far as the file system.
+    fs::set_permissions(rig.path("file"), Permissions::from_mode(0o600)).unwrap();
     let error = rustix::fs::setxattr(
         rig.path("file"),
         "user.name",
