@@ -266,7 +266,10 @@ async fn the_next_request_works_after_all_nodes_failed(program: &str) {
     let balancer = LoadBalancer::start(&world, program, &cables, None).await;
     balancer.reaches_a_node().await;
     cut.send_replace(true);
-    assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
+    // nginx does not count the last try of a request as a failure.
+    for _ in 0..3 {
+        assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
+    }
     cut.send_replace(false);
     assert_eq!(balancer.get().await, Ok(StatusCode::OK));
 }
