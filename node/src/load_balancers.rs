@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::config::Config;
+use crate::config::{Config, Times};
 
 const HAPROXY: &str = include_str!("../../deploy/haproxy.cfg");
 const NGINX: &str = include_str!("../../deploy/nginx.conf");
@@ -21,7 +21,14 @@ pub(crate) fn haproxy(config: &Config, hosts: &[(String, &str)]) -> Option<Strin
     let is_server = |line: &&str| line.contains(" check port ");
     let lines = lines(config, hosts);
     let servers = lines.iter().map(String::as_str).filter(is_server);
-    let others = HAPROXY.lines().skip(1).filter(|line| !is_server(line));
+    let limit = |times: &Times| {
+        format!(
+            "timeout server {}ms",
+            times.deadline.as_millis().saturating_add(500)
+        )
+    };
+    let file = HAPROXY.replace(&limit(&Times::default()), &limit(&config.times));
+    let others = file.lines().skip(1).filter(|line| !is_server(line));
     let first = "# HAProxy in front of your Quorate nodes. Fetch this file again when they change.";
     let all: Vec<_> = [first]
         .into_iter()

@@ -236,7 +236,7 @@ impl Site {
         }
         // The test may run without root, and many clusters run at the same time.
         let config = config.replace("    user haproxy\n    group haproxy\n", "");
-        let config = config.replace("inter 100ms", "inter 1s");
+        let config = config.replace("inter 400ms fastinter 100ms downinter 100ms", "inter 1s");
         let file = self.dir.path().join("haproxy.cfg");
         fs::write(&file, config).unwrap();
         let log = fs::File::create(self.dir.path().join("haproxy.log")).unwrap();
