@@ -89,6 +89,7 @@ impl Site {
             "$BAKER/consensus_key",
             &json!({ "active": { "pkh": "$BAKER" } }),
         );
+        site.chain("pending_operations", &json!({}));
         site.attested(false);
         for machine in 1..=5 {
             site.write(machine, "key", "$SECRET");
@@ -271,9 +272,12 @@ fn serve(listener: &TcpListener, chain: &Chain) {
             json!({ "chain_id": ChainId::MAINNET, "level": 8_012_341, "timestamp": now })
                 .to_string(),
         );
-        let answer = chain
-            .iter()
-            .find(|(path, _)| request.contains(&format!("/{path} ")));
+        let is_asked = |path: &str| {
+            [' ', '?']
+                .iter()
+                .any(|end| request.contains(&format!("/{path}{end}")))
+        };
+        let answer = chain.iter().find(|(path, _)| is_asked(path));
         let (status, body) = answer.map_or((500, "[]"), |(_, body)| (200, body));
         write!(client, "HTTP/1.0 {status} \r\n\r\n{body}").ok();
     }

@@ -68,7 +68,7 @@ pub(super) async fn look(
         );
     }
     signing(findings, status, &enabled);
-    nodes(findings, status);
+    nodes(findings, status, config.octez_node.is_some());
     // Nodes that were set up by hand may each have other ports.
     if config.baker.is_some() {
         findings.add(
@@ -152,7 +152,8 @@ fn signing(findings: &mut Findings, status: &Status, keys: &[&ExportedKey]) {
     );
 }
 
-fn nodes(findings: &mut Findings, status: &Status) {
+/// If this node `watches` the chain, the leader should too.
+fn nodes(findings: &mut Findings, status: &Status, watches: bool) {
     let old: Vec<_> = status.old_nodes.iter().map(|node| node.warning()).collect();
     let single = (status.nodes.len() == 1).then(|| format!("If {} fails, your baker gets no signature. For two more machines, run:\n  quorate invite", status.own_name()));
     let next = if status.may_fail.is_some() {
@@ -177,6 +178,9 @@ fn nodes(findings: &mut Findings, status: &Status) {
         Cost::RewardsLater,
         lacking,
     );
+    let blind = status.not_watched.iter().filter(|_| watches);
+    let blind = blind.map(|why| format!("Nothing looks for another signer with your keys: {why}"));
+    findings.add("", Cost::RewardsLater, blind);
     // The findings above say these in other words.
     let said = [
         "no recent hello",
