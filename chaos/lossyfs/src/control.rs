@@ -132,6 +132,12 @@ impl Control {
         self.power.lock().disk.faults.slow = slow;
     }
 
+    /// Answers no request for this time. Even `kill -9` waits for that. A shorter time ends an earlier one.
+    pub fn hang(&self, time: Duration) {
+        self.power.lock().hangs_until = crate::power::later(time);
+        self.power.tell();
+    }
+
     /// Sets whether fsyncs succeed but store nothing. The first fsync after that stores everything.
     pub fn lie(&self, lying: bool) {
         self.power.lock().disk.faults.lying = lying;

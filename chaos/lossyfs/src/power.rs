@@ -26,6 +26,8 @@ pub(crate) struct State {
     slow: BTreeMap<(Instant, u64), (Ticket, ReplyEmpty)>,
     slow_next: u64,
     ended: bool,
+    /// Until when no request is answered.
+    pub(crate) hangs_until: Instant,
 }
 
 impl fmt::Debug for Power {
@@ -56,6 +58,7 @@ impl Power {
                 slow: BTreeMap::new(),
                 slow_next: 0,
                 ended: false,
+                hangs_until: Instant::now(),
             }),
             changed: Condvar::new(),
         })
@@ -64,6 +67,18 @@ impl Power {
     /// Locks the disk, even if a thread panicked: otherwise, other processes would hang.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the disk once it does not hang.
+    pub(crate) fn lock_unless_hanging(&self) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        loop {
+            let left = state.hangs_until.saturating_duration_since(Instant::now());
+            if left.is_zero() || state.ended {
+                return state;
+            }
+            state = self.wait(state, left);
+        }
     }
 
     /// Wakes the threads that wait for an event.

@@ -48,7 +48,7 @@ impl Server {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.power.lock()
+        self.power.lock_unless_hanging()
     }
 
     /// Runs an operation. If it caused a power cut, wakes the threads that wait for that.
