@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{env, fs};
 
 use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
 use rustix::process::Signal;
 use tezos::Curve;
@@ -60,7 +61,16 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
         let (is_done, status) = world.said(id, &["cluster", "status"]).await;
         assert!(is_done, "{status}");
         restart(&mut world, id, Path::new(quorate())).await;
-        let status = world.quorate(id, &["cluster", "status"]).await;
+        // As the manual says.
+        let status = wait_for("a node that may fail", PATIENCE, || async {
+            let status = world.quorate(id, &["cluster", "status"]).await;
+            if status.contains("1 of 3 nodes may fail") {
+                Ok(status)
+            } else {
+                Err(status)
+            }
+        });
+        let status = status.await.unwrap();
         assert_eq!(status.contains("different versions"), count < 3, "{status}");
     }
     more(&signed, 20).await;

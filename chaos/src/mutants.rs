@@ -233,5 +233,20 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::BakerNotChecked
         | Mutant::BakersFromState
         | Mutant::OperationWithShare => Theme::Traitor,
+        Mutant::RaftImpatient
+        | Mutant::SearchNotEnded
+        | Mutant::SearchConfirmsLeader
+        | Mutant::BackoffNotEnded
+        | Mutant::EarlyConflictPassedOn
+        | Mutant::LostEntryPassedOn
+        | Mutant::LeaderNotMissed
+        | Mutant::ListensTooShort
+        | Mutant::AskerNotReset
+        | Mutant::HellosCounted
+        | Mutant::ReachNotChecked
+        | Mutant::BehindCounted
+        | Mutant::NoEmptyEntry
+        | Mutant::HelloNotPadded
+        | Mutant::StuckLeaderStays => Theme::Drills,
     }
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use chaos::sim::coverage::Counts;
+use chaos::sim::drills;
 use chaos::sim::plan::Theme;
 use chaos::sim::saved_seed::{self, SavedSeed};
 use chaos::sim::schedule::{Outcome, Schedule};
@@ -33,6 +34,19 @@ fn every_theme_keeps_all_promises() {
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "{theme:?}: {}", failures(&outcome));
         assert!(outcome.counts.of("answer: signed") > 0, "{theme:?}");
+    }
+}
+
+#[test]
+fn every_drill_has_its_end() {
+    for seed in 1..=drills::COUNT {
+        let schedule = Schedule {
+            seed,
+            span: SPAN,
+            theme: Some(Theme::Drills),
+        };
+        let outcome = schedule.run();
+        assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
     }
 }
 

@@ -5,7 +5,7 @@
 //! newest ones may be missing; the replicated log still has those decisions.
 //!
 //! **Invariant:** the file decides nothing. If a line cannot be written, it is counted and logged, and
-//! neither blocks nor allows a signature.
+//! neither blocks nor allows a signature. If a write hangs, this node is stuck, and another one leads.
 
 #[cfg(test)]
 mod tests;
@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use raft_store::audit::{AuditEvent, AuditSink};
 use raft_store::data_dir::file_id;
+use raft_store::state_machine::run_blocking;
 use rustix::fs::{Access, access};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
@@ -118,6 +119,13 @@ impl AuditFile {
 
 impl AuditSink for AuditFile {
     fn emit(&self, node: u64, event: AuditEvent<'_>) {
+        // If the file hangs, the other tasks must continue, so that this node gives way.
+        run_blocking(|| self.write_line(node, event));
+    }
+}
+
+impl AuditFile {
+    fn write_line(&self, node: u64, event: AuditEvent<'_>) {
         // The time is read while the file is locked, so that lines are in the order of their times.
         let mut end = self.end.lock();
         let mut time = String::new();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{Admin, status};
+use crate::admin::{Admin, half_dead, status};
 use crate::config::{HeartbeatUrl, MINUTE};
 use crate::http_client::{self, describe};
 
@@ -24,7 +24,8 @@ pub(crate) async fn send(url: HeartbeatUrl, admin: Arc<Admin>) {
             admin.problems.set_source("heartbeat_url", None);
             continue;
         }
-        let problem = status(&admin).not_baking;
+        let stuck = half_dead::stuck(&admin.cluster.view().borrow()).next();
+        let problem = status(&admin).not_baking.or(stuck);
         match (std::mem::replace(&mut was_well, problem.is_none()), problem) {
             (true, Some(problem)) => tracing::warn!("heartbeats stop: {problem}"),
             (false, None) => tracing::info!("all is well, so the heartbeats continue"),

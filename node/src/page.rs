@@ -97,7 +97,7 @@ const fn why(check: Check) -> &'static str {
     match check {
         Check::Voter => "it does not belong to the cluster yet",
         Check::Serving => "it is shutting down",
-        Check::Store => "its disk is full",
+        Check::Store => "its disk is full, or it stores no entries",
         Check::Leader => "it does not reach a leader",
         Check::Keys => "no leader can sign with any key",
     }

@@ -61,7 +61,6 @@ pub struct SignPath {
     keyring: Arc<Keyring>,
     admission: Admission<PublicKeyHash>,
     forwarder: Forwarder,
-    deadline: Duration,
     sign_timeout: Duration,
     /// Limits the requests for parts that wait for their entry.
     waiting_parts: Semaphore,
@@ -88,7 +87,6 @@ impl SignPath {
             replica,
             keyring,
             admission: Admission::new(limits.in_flight_max, limits.in_flight_per_key_max),
-            deadline: times.deadline,
             sign_timeout: times.sign_timeout,
             waiting_parts: Semaphore::new(FORWARDED_MAX),
             metrics,
@@ -120,7 +118,7 @@ impl SignPath {
         client: ClientAddress,
         request: SignerRequest,
     ) -> Reply {
-        self.run(request, Sender::Client(client), self.deadline)
+        self.run(request, Sender::Client(client), self.cluster.deadline())
             .await
     }
 
@@ -135,6 +133,7 @@ impl SignPath {
     ) -> Reply {
         let now = Instant::now();
         let deadline = now.checked_add(within).unwrap_or(now);
+        self.cluster.note_request(sender.node());
         let admitted = match self.admission.admit(request.key()) {
             Ok(admitted) => admitted,
             Err(full) => {
@@ -280,7 +279,9 @@ impl SignPath {
         if !matches!(decision, PolicyDecision::Refused(_)) {
             return Ok(decision);
         }
-        self.replica.confirm(deadline).await?;
+        self.forwarder
+            .while_leading(self.replica.confirm(deadline))
+            .await?;
         Ok(allow(&self.replica.state()))
     }
 
@@ -306,7 +307,9 @@ impl SignPath {
         if shared.is_none() {
             self.check_can_sign(allowed.consensus(), context)?;
         }
-        let advance = self.replica.advance(allowed, context.deadline);
+        let advance = self
+            .forwarder
+            .while_leading(self.replica.advance(allowed, context.deadline));
         let grant = match self.metrics.time(Stage::Commit, advance).await? {
             GrantDecision::Grant(grant) => grant,
             GrantDecision::Replay(released) => {
@@ -329,7 +332,9 @@ impl SignPath {
             Ok(signed) => signed,
             Err(reply) => return Ok(reply),
         };
-        let release = self.replica.release(signed, context.deadline);
+        let release = self
+            .forwarder
+            .while_leading(self.replica.release(signed, context.deadline));
         match self.metrics.time(Stage::Release, release).await? {
             ReleaseDecision::Released(released) => {
                 Ok(context.release(&released, false, self.replica.auditor()))
@@ -345,7 +350,9 @@ impl SignPath {
         context: &mut RequestContext<'_>,
     ) -> Result<Reply, Failed> {
         context.digest = Some(allowed.subject().digest());
-        let permit = self.replica.permit(allowed, context.deadline);
+        let permit = self
+            .forwarder
+            .while_leading(self.replica.permit(allowed, context.deadline));
         let permit = match self.metrics.time(Stage::Commit, permit).await? {
             PermitDecision::Permit(permit) => permit,
             PermitDecision::Refused(refusal) => return Ok(context.refuse(refusal)),

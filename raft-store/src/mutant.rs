@@ -103,6 +103,36 @@ mutants! {
     BakersFromState = "keys of the baker from the replicated state",
     /// Sign an operation with a share.
     OperationWithShare = "operation signed with a share",
+    /// Let openraft give up a message after one heartbeat.
+    RaftImpatient = "raft gives up after one heartbeat",
+    /// Let a new leader find the end of each log by halving.
+    SearchNotEnded = "search of the log not ended",
+    /// End that search with a conflict that openraft takes for a response of the peer.
+    SearchConfirmsLeader = "end of the search confirms the leader",
+    /// Leave out messages although openraft pauses before each of them.
+    BackoffNotEnded = "backoff not ended",
+    /// Tell openraft of the conflict of a message that has overtaken another.
+    EarlyConflictPassedOn = "conflict of an early message passed on",
+    /// Tell openraft that a peer has lost an acknowledged entry.
+    LostEntryPassedOn = "lost entry passed on",
+    /// Grant a pre-vote although the leader is heard.
+    LeaderNotMissed = "pre-vote while the leader is heard",
+    /// Vote after a start without time for the hello of a far node.
+    ListensTooShort = "started node listens too short",
+    /// Move the leader to a follower although others get requests too.
+    AskerNotReset = "leader moves for two bakers",
+    /// Count a node as a spare because it sends hellos.
+    HellosCounted = "hellos counted",
+    /// Count nodes as spares that cannot reach each other.
+    ReachNotChecked = "reach not checked",
+    /// Count a node that gets no entries.
+    BehindCounted = "node without entries counted",
+    /// Give an idle cluster nothing to store.
+    NoEmptyEntry = "no empty entry",
+    /// Send hellos that pass a link which loses full packets.
+    HelloNotPadded = "hello not padded",
+    /// Let a leader stay while its disk hangs.
+    StuckLeaderStays = "stuck leader stays",
 }
 
 /// Returns whether the mutant is active in this thread.

@@ -90,10 +90,14 @@ pub const REQUIRED: &[&str] = &[
     "fault: isolated node",
     "fault: lossy network",
     "fault: slow network",
+    "fault: closed port",
+    "fault: large packets lost",
+    "fault: entries lost",
     "network: lost",
     "network: delivered twice",
     // Disks.
     "fault: slow disk",
+    "fault: hanging disk",
     "fault: failing fsync",
     "fault: disk wiped",
     "fault: disk restored",
@@ -108,6 +112,8 @@ pub const REQUIRED: &[&str] = &[
     "fault: signer slow",
     "fault: clock jump",
     // The cluster.
+    "status: noticed a half-dead node",
+    "fault: spare node stopped",
     "event: leader changed",
     "event: leadership transferred",
     "event: snapshot installed",

@@ -9,6 +9,7 @@ use std::time::Duration;
 use checker::history::Event;
 use parking_lot::Mutex;
 use raft_store::memory::{Driver, MemoryDisk, Synced};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::dice::{Dice, RngStream};
@@ -23,6 +24,7 @@ pub struct SimDisk {
     machine: Machine,
     disk: MemoryDisk,
     on_failure: OnFailure,
+    hangs: watch::Sender<bool>,
     state: Mutex<State>,
 }
 
@@ -55,6 +57,7 @@ impl SimDisk {
             machine,
             disk: disk.clone(),
             on_failure,
+            hangs: watch::Sender::default(),
             state: Mutex::new(State {
                 process: None,
                 dice: Dice::new(plan.seed, RngStream::Disk, machine.0),
@@ -93,6 +96,11 @@ impl SimDisk {
         self.state.lock().fsync_us = fsync_us;
     }
 
+    /// Sets whether no fsync ends.
+    pub fn set_hanging(&self, hangs: bool) {
+        self.hangs.send_replace(hangs);
+    }
+
     /// Sets whether the next fsync fails and loses its data.
     pub fn fail_next_fsync(&self, fails: bool) {
         self.state.lock().fail_next = fails;
@@ -125,6 +133,7 @@ impl SimDisk {
             }
             let sync = self.disk.begin_sync();
             sleep(self.fsync_time()).await;
+            self.hangs.subscribe().wait_for(|hangs| !hangs).await.ok();
             if std::mem::take(&mut self.state.lock().fail_next) {
                 self.disk.fail_sync(sync);
             } else if self.disk.finish_sync(sync)

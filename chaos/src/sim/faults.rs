@@ -3,6 +3,7 @@
 pub mod crashes;
 pub mod disks;
 pub mod elections;
+pub mod half_dead;
 pub mod network;
 pub mod restarts;
 pub mod signers;

@@ -19,6 +19,7 @@ use super::plan::{MAINNET, Theme, level_round};
 use super::recorder::watermark;
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::signer::SignerBehavior;
+use super::spare;
 use super::world::World;
 
 /// How long the cluster may take to sign a new level after the last fault: hellos, two elections,
@@ -28,7 +29,7 @@ pub const BOUND: Duration = Duration::from_secs(10);
 /// How long the nodes may take to apply the same entries after the last signature.
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Ends all faults. Then the cluster must sign again.
+/// Ends all faults. Then the cluster must sign again, and do so without a node if its status says that.
 pub async fn heal(world: &Arc<World>) {
     world.start_healing();
     end_faults(world);
@@ -46,7 +47,12 @@ pub async fn heal(world: &Arc<World>) {
     let steps = steps.and_then(|steps| u32::try_from(steps).ok());
     let steps = steps.unwrap_or(0).saturating_add(100);
     let start = world.plan.keys.first().map_or(0, |key| key.start_level);
-    must_sign(world, healed, start.saturating_add(steps)).await;
+    let level = start.saturating_add(steps);
+    must_sign(world, healed.clone(), level).await;
+    if healed.len() >= 3 && world.plan.theme != Theme::Drills {
+        spare::try_any(world, &healed, level.saturating_add(1)).await;
+        must_sign(world, healed, level.saturating_add(spare::LEVELS + 1)).await;
+    }
 }
 
 /// Requests a level above all earlier ones until these machines have signed it, and writes the final
@@ -75,6 +81,7 @@ fn end_faults(world: &Arc<World>) {
     for host in world.hosts() {
         host.sim_disk.set_fsync_time(world.plan.fsync_us);
         host.sim_disk.fail_next_fsync(false);
+        host.sim_disk.set_hanging(false);
         host.hsm.set_behavior(SignerBehavior::Well);
         if let Some(process) = host.process() {
             process.disarm();
@@ -97,34 +104,45 @@ pub(super) async fn sign_first_level(world: &Arc<World>) {
     sign_level(world, &world.machines(), start.saturating_sub(1)).await;
 }
 
-async fn sign_level(world: &Arc<World>, healed: &[Machine], level: u32) {
-    let Some(plan) = world.plan.keys.first() else {
-        return;
-    };
-    let Some(pair) = pair(plan.curve, plan.set) else {
-        return;
-    };
-    let Some(at) = level_round(level, 0) else {
-        return;
-    };
-    let request = SigningRequest {
-        client: 0,
-        key: pair.public().hash(),
-        bytes: consensus(plan.curve, Kind::Attestation, MAINNET, at, 0),
-    };
-    let timing = RequestTiming {
-        one_way: Duration::from_millis(1),
-        client_timeout: SERVER_TIMEOUT,
-    };
+/// Requests a level from one machine after the other. Returns whether it was signed within twice the [`BOUND`].
+pub(super) async fn sign_level(world: &Arc<World>, machines: &[Machine], level: u32) -> bool {
     let end_us = world.history.at_us_after(BOUND.saturating_mul(2));
-    while !healed.is_empty() && world.history.at_us() < end_us {
-        for machine in healed {
-            if send(world, *machine, &request, timing).await.status == 200 {
-                return;
+    while !machines.is_empty() && world.history.at_us() < end_us {
+        for machine in machines {
+            if attest(world, *machine, level, SERVER_TIMEOUT).await {
+                return true;
             }
             sleep(Duration::from_millis(100)).await;
         }
     }
+    false
+}
+
+/// Requests an attestation with the first key once. Returns whether it was signed within `limit`.
+pub(super) async fn attest(
+    world: &Arc<World>,
+    machine: Machine,
+    level: u32,
+    limit: Duration,
+) -> bool {
+    let key = world
+        .plan
+        .keys
+        .first()
+        .and_then(|plan| pair(plan.curve, plan.set));
+    let Some((pair, at)) = key.zip(level_round(level, 0)) else {
+        return false;
+    };
+    let request = SigningRequest {
+        client: 0,
+        key: pair.public().hash(),
+        bytes: consensus(pair.public().curve(), Kind::Attestation, MAINNET, at, 0),
+    };
+    let timing = RequestTiming {
+        one_way: Duration::from_millis(1),
+        client_timeout: limit,
+    };
+    send(world, machine, &request, timing).await.status == 200
 }
 
 /// Waits until these nodes have applied everything that any node has. A leader may be about to leave.

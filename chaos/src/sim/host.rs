@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use node::api::SignerService;
 use node::cluster::{Cluster, MemberSpec};
+use node::config::Times;
 use node::run::Drain;
 use parking_lot::Mutex;
 use raft_store::identity::NodeKey;
@@ -213,12 +214,26 @@ impl Host {
         self.state.lock().disk_replaced
     }
 
+    /// Lets the next process draw the same random boot as the last one.
+    pub fn repeat_boot(&self) {
+        let mut state = self.state.lock();
+        state.boots = state.boots.saturating_sub(1);
+    }
+
+    /// Returns what the status of its node says about spare nodes.
+    pub fn may_fail(&self) -> Option<usize> {
+        let cluster = self.running()?.cluster;
+        let (own, view) = (cluster.capabilities(), cluster.view());
+        view.borrow().may_fail(&own, &Times::default())
+    }
+
     /// Starts a process, unless one is running.
     pub fn start(self: &Arc<Self>) {
         let process = Arc::new(ProcessRun::new());
         if self.state.lock().is_off || !self.sim_disk.attach(&process) {
             return;
         }
+        self.environment.network.set_power(self.machine, true);
         let boot = {
             let mut state = self.state.lock();
             state.boots = state.boots.saturating_add(1);

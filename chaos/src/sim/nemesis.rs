@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
 use super::fault_point::FaultPoint;
-use super::faults::{crashes, disks, elections, network, restarts, signers};
+use super::faults::{crashes, disks, elections, half_dead, network, restarts, signers};
 use super::host::Crash;
 use super::network::Machine;
 use super::operator::Operator;
@@ -40,6 +40,7 @@ enum Fault {
     Lossy,
     Slow,
     SlowDisk,
+    HalfDead,
     FailingFsync,
     ReplaceDisk,
     Signers,
@@ -63,6 +64,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         | Theme::Restarts
         | Theme::Signers
         | Theme::Disks
+        | Theme::Drills
         | Theme::Snapshots => {}
     }
     let mut nemesis = Nemesis {
@@ -144,6 +146,7 @@ impl Nemesis {
             Fault::Lossy => network::lossy(world, &mut dice),
             Fault::Slow => network::slow(world, machine, &mut dice),
             Fault::SlowDisk => disks::slow(world, machine, &mut dice),
+            Fault::HalfDead => half_dead::for_a_while(world, machine, &mut dice),
             Fault::FailingFsync => disks::failing_fsync(world, machine, &mut dice),
             Fault::ReplaceDisk => {
                 if !std::mem::replace(&mut self.disk_replaced, true) {
@@ -168,6 +171,7 @@ const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
         Theme::Disks => DISKS,
         Theme::Snapshots => SNAPSHOTS,
         Theme::Members | Theme::Traitor => MEMBERS,
+        Theme::Drills => &[],
     }
 }
 
@@ -196,6 +200,7 @@ const MIXED: &[(u64, Fault)] = &[
     (3, Fault::ClockJump),
     (12, Fault::OperatorCommand),
     (3, Fault::IsolateUntilPurged),
+    (6, Fault::HalfDead),
 ];
 
 const ELECTIONS: &[(u64, Fault)] = &[
@@ -210,6 +215,7 @@ const ELECTIONS: &[(u64, Fault)] = &[
     (8, Fault::Isolate),
     (4, Fault::Slow),
     (4, Fault::SlowDisk),
+    (6, Fault::HalfDead),
 ];
 
 const RESTARTS: &[(u64, Fault)] = &[
@@ -273,6 +279,7 @@ const MEMBERS: &[(u64, Fault)] = &[
     (10, Fault::Isolate),
     (3, Fault::Lossy),
     (3, Fault::SlowDisk),
+    (3, Fault::HalfDead),
 ];
 
 const SNAPSHOTS: &[(u64, Fault)] = &[

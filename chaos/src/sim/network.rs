@@ -1,5 +1,5 @@
-//! The network between the nodes. It can delay, lose, repeat and reorder messages, and each
-//! direction between two machines can be cut.
+//! The network between the nodes. It can delay, lose, repeat and reorder messages. Each direction between two
+//! machines can be cut, or lose one kind of message.
 //!
 //! The messages and the router are the node's own. TLS is left out, except that each side checks
 //! the other's key.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node::peers::pins::PinSet;
-use node::peers::transport::PeerService;
+use node::peers::transport::{PACKET_MAX, PeerService, RequestKind};
 use parking_lot::Mutex;
 use raft_store::member::Fingerprint;
 
@@ -47,6 +47,36 @@ pub struct LinkConditions {
     pub twice: u64,
 }
 
+/// What a link sees of a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Packet {
+    /// Its kind, unless it is a response.
+    pub request: Option<RequestKind>,
+    /// The length of its body.
+    pub bytes: usize,
+}
+
+/// The messages that one direction of a link always loses.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Filter {
+    /// Requests, but no responses: a firewall has closed the port, or the address has changed.
+    Requests,
+    /// Those that need a packet of more bytes than this.
+    Above(usize),
+    /// Those of Raft. It stands for any reason why hellos pass and entries do not.
+    Raft,
+}
+
+impl Filter {
+    fn loses(self, Packet { request, bytes }: Packet) -> bool {
+        match self {
+            Self::Requests => request.is_some(),
+            Self::Above(most) => bytes.min(PACKET_MAX.into()) > most,
+            Self::Raft => matches!(request, Some(RequestKind::Raft | RequestKind::Snapshot)),
+        }
+    }
+}
+
 /// When a message arrives.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Delivery {
@@ -80,6 +110,11 @@ struct State {
     /// Conditions of single directions.
     link_conditions: BTreeMap<(Machine, Machine), LinkConditions>,
     cut: BTreeSet<(Machine, Machine)>,
+    filters: BTreeMap<(Machine, Machine), Filter>,
+    /// The machines without power. They refuse nothing, and close no connection.
+    dark: BTreeSet<Machine>,
+    /// How long a message takes between each far machine and the middle of the network, in microseconds.
+    distances_us: BTreeMap<Machine, u64>,
     dice: BTreeMap<(Machine, Machine), Dice>,
     addresses: BTreeMap<Machine, String>,
     listeners: BTreeMap<String, (u64, ListeningProcess)>,
@@ -94,6 +129,9 @@ impl Network {
             conditions,
             link_conditions: BTreeMap::new(),
             cut: BTreeSet::new(),
+            filters: BTreeMap::new(),
+            dark: BTreeSet::new(),
+            distances_us: BTreeMap::new(),
             dice: BTreeMap::new(),
             addresses: BTreeMap::new(),
             listeners: BTreeMap::new(),
@@ -103,11 +141,20 @@ impl Network {
 
     /// Draws when a message arrives; `None` if it is lost. Draws the same numbers if the link is
     /// cut, so that a cut does not change later messages.
-    pub fn delivery(&self, from: Machine, to: Machine) -> Option<Delivery> {
+    pub fn delivery(&self, from: Machine, to: Machine, packet: Packet) -> Option<Delivery> {
         let mut state = self.0.lock();
         let conditions = state.link_conditions.get(&(from, to));
         let conditions = *conditions.unwrap_or(&state.conditions);
-        let is_cut = state.cut.contains(&(from, to));
+        let is_cut = state.cut.contains(&(from, to))
+            || state
+                .filters
+                .get(&(from, to))
+                .is_some_and(|filter| filter.loses(packet))
+            || [from, to].iter().any(|end| state.dark.contains(end));
+        let far_us: u64 = [from, to]
+            .iter()
+            .filter_map(|end| state.distances_us.get(end))
+            .sum();
         let index = from.0.saturating_mul(1000).saturating_add(to.0);
         let seed = state.seed;
         let dice = state
@@ -115,12 +162,35 @@ impl Network {
             .entry((from, to))
             .or_insert_with(|| Dice::new(seed, RngStream::Network, index));
         let (min, max) = conditions.delay_us;
+        let jitter_us = far_us / 10;
+        let min = min.saturating_add(far_us).saturating_sub(jitter_us);
+        let max = max.saturating_add(far_us).saturating_add(jitter_us);
         let (delay, repeat_after) = (dice.micros(min, max), dice.micros(min, max));
         let (is_lost, is_repeated) = (dice.chance(conditions.lost), dice.chance(conditions.twice));
         (!is_cut && !is_lost).then_some(Delivery {
             delay,
             repeat_after: is_repeated.then_some(repeat_after),
         })
+    }
+
+    /// Lets one direction lose a kind of message, or ends that.
+    pub fn set_filter(&self, from: Machine, to: Machine, filter: Option<Filter>) {
+        let filters = &mut self.0.lock().filters;
+        filters.remove(&(from, to));
+        filters.extend(filter.map(|filter| ((from, to), filter)));
+    }
+
+    /// Sets whether a machine has power.
+    pub fn set_power(&self, machine: Machine, has_power: bool) {
+        let dark = &mut self.0.lock().dark;
+        dark.remove(&machine);
+        dark.extend((!has_power).then_some(machine));
+    }
+
+    /// Moves a machine away. Two machines with the same `round_trip_ms` are that far apart, give or take a tenth.
+    pub fn set_distance(&self, machine: Machine, round_trip_ms: u64) {
+        let quarter_us = round_trip_ms.saturating_mul(250);
+        self.0.lock().distances_us.insert(machine, quarter_us);
     }
 
     /// Cuts one direction.
@@ -170,10 +240,11 @@ impl Network {
         self.0.lock().conditions = conditions;
     }
 
-    /// Ends all cuts, and removes the conditions of single directions.
+    /// Ends all cuts and filters, and removes the conditions of single directions.
     pub fn heal(&self) {
         let mut state = self.0.lock();
         state.cut.clear();
+        state.filters.clear();
         state.link_conditions.clear();
     }
 
@@ -243,7 +314,7 @@ mod tests {
     const TWO: Machine = Machine(2);
 
     fn deliveries(network: &Network, count: usize) -> Vec<Option<Delivery>> {
-        let deliveries = (0..count).map(|_| network.delivery(ONE, TWO));
+        let deliveries = (0..count).map(|_| network.delivery(ONE, TWO, Packet::default()));
         deliveries.collect()
     }
 
@@ -253,8 +324,8 @@ mod tests {
         assert!(uncut.iter().all(Option::is_some));
         let network = Network::new(3, CONDITIONS);
         network.cut(ONE, TWO);
-        assert_eq!(network.delivery(ONE, TWO), None);
-        assert!(network.delivery(TWO, ONE).is_some());
+        assert_eq!(network.delivery(ONE, TWO, Packet::default()), None);
+        assert!(network.delivery(TWO, ONE, Packet::default()).is_some());
         network.heal();
         assert_eq!(deliveries(&network, 7), uncut[1..]);
     }

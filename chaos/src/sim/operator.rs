@@ -136,6 +136,16 @@ impl Operator {
         Ok(())
     }
 
+    /// Makes the log longer, with commands that change nothing.
+    pub async fn add_entries(&self, count: u64) {
+        let machine = self.sender.world.leader().unwrap_or(Machine(1));
+        let command = OperatorCommand::Format {
+            format: raft_store::command::FORMAT,
+        };
+        let proposals = (0..count).map(|_| self.sender.propose(machine, &command));
+        futures_util::future::join_all(proposals).await;
+    }
+
     /// Sends one command for one key.
     pub async fn act(&mut self) {
         let keys = self.sender.world.plan.keys.clone();

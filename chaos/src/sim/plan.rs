@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Curve, Level, LevelRound, PublicKeyHash, Round};
 
 use super::dice::{Dice, RngStream};
-use super::network::LinkConditions;
+use super::network::{LinkConditions, Machine};
 use super::shares;
 
 /// The theme of a schedule.
@@ -39,6 +39,8 @@ pub enum Theme {
     Shares,
     /// The same keys, and one node that belongs to the test. No seed draws this theme.
     Traitor,
+    /// No random faults, but one story with a known end. No seed draws this theme.
+    Drills,
 }
 
 /// The parameters of a schedule.
@@ -52,6 +54,10 @@ pub struct Plan {
     pub theme: Theme,
     /// The usual network conditions.
     pub conditions: LinkConditions,
+    /// The longest round trip between two machines, beyond the delay in `conditions`.
+    pub farthest_ms: u64,
+    /// The number of entries before the bakers begin.
+    pub old_entries: u64,
     /// The minimum and maximum duration of an fsync, in microseconds.
     pub fsync_us: (u64, u64),
     /// The minimum and maximum time between two faults, in milliseconds.
@@ -120,7 +126,7 @@ impl Plan {
                 (100, 900)
             }
             Theme::Disks => (200, 600),
-            Theme::Members | Theme::Traitor => (300, 1_500),
+            Theme::Members | Theme::Traitor | Theme::Drills => (300, 1_500),
         };
         let short = theme == Theme::Snapshots || dice.chance(200);
         let (snapshot_every, snapshot_keep) = if short {
@@ -134,17 +140,45 @@ impl Plan {
         // BLS takes real time, and a traitor needs few levels.
         let level_ms = level_ms.max(if theme == Theme::Traitor { 1_000 } else { 0 });
         let keys = keys(&mut dice, theme);
-        Self {
+        let mut plan = Self {
             seed,
             span,
             theme,
             conditions,
+            farthest_ms: 0,
+            old_entries: 0,
             fsync_us,
             gap_ms,
             snapshot_every,
             snapshot_keep,
             level: Duration::from_millis(level_ms),
             keys,
+        };
+        plan.move_apart(&mut dice);
+        plan
+    }
+
+    /// Gives some runs distance, and half of these a long log, which costs a new leader more round trips.
+    fn move_apart(&mut self, dice: &mut Dice) {
+        let is_far = !matches!(self.theme, Theme::Traitor | Theme::Drills) && dice.chance(200);
+        if is_far {
+            self.farthest_ms = *dice.one_of(&[40, 120, 300]).unwrap_or(&0);
+            self.conditions.delay_us = (100, 900);
+        }
+        if is_far && self.theme != Theme::Snapshots && dice.chance(500) {
+            self.old_entries = dice.between(100, 500);
+        }
+        if self.old_entries > 0 || self.theme == Theme::Drills {
+            (self.snapshot_every, self.snapshot_keep) = (2_000, 20_000);
+        }
+    }
+
+    /// Draws how far away a machine is: see [`Network::set_distance`](super::network::Network::set_distance).
+    pub fn round_trip_ms(&self, machine: Machine) -> u64 {
+        let mut dice = Dice::new(self.seed, RngStream::Plan, machine.0);
+        match dice.chance(500) {
+            true => self.farthest_ms,
+            false => dice.between(0, self.farthest_ms),
         }
     }
 
@@ -157,12 +191,13 @@ impl Plan {
     /// Returns the scenario text for the history.
     pub fn text(&self) -> String {
         format!(
-            "simulation, {:?}: {} ms of faults, a level every {} ms, delays of {:?} us, fsyncs of \
-             {:?} us, a snapshot every {} entries, {} keys",
+            "simulation, {:?}: {} ms of faults, a level every {} ms, delays of {:?} us, up to {} ms apart, \
+             fsyncs of {:?} us, a snapshot every {} entries, {} keys",
             self.theme,
             self.span.as_millis(),
             self.level.as_millis(),
             self.conditions.delay_us,
+            self.farthest_ms,
             self.fsync_us,
             self.snapshot_every,
             self.keys.len()
@@ -195,6 +230,7 @@ impl Theme {
             Self::Members => "members",
             Self::Shares => "shares",
             Self::Traitor => "traitor",
+            Self::Drills => "drills",
         }
     }
 }
@@ -208,6 +244,13 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
     // The peers must hear of a replaced disk, so no message may be lost.
     let (lost, twice) = match theme {
         Theme::Disks => (0, 0),
+        Theme::Drills => {
+            return LinkConditions {
+                delay_us: (100, 900),
+                lost: 0,
+                twice: 0,
+            };
+        }
         Theme::Mixed
         | Theme::Elections
         | Theme::Restarts
@@ -262,6 +305,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
     };
     let mut keys = vec![anchor];
     match theme {
+        Theme::Drills => {}
         Theme::Signers => {
             keys.push(hsm_key(dice, 0));
             keys.push(hsm_key(dice, 1));

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::baker::Baker;
 use super::coverage::Counts;
+use super::drills;
 use super::healing;
 use super::history::{json_lines, trace};
 use super::keys::pair;
@@ -104,9 +105,14 @@ async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
         if has_traitor {
             healing::sign_first_level(&world).await;
         }
-        start_bakers(&world);
+        operator.add_entries(world.plan.old_entries).await;
         tokio::spawn(healing::watch_states(Arc::downgrade(&world)));
-        nemesis::run(Arc::clone(&world), operator).await;
+        if world.plan.theme == Theme::Drills {
+            drills::run(&world).await;
+        } else {
+            start_bakers(&world);
+            nemesis::run(Arc::clone(&world), operator).await;
+        }
         match has_traitor {
             true => world.start_healing(),
             false => healing::heal(&world).await,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
-use super::network::{Delivery, ListeningProcess, Machine, Network};
+use super::network::{Delivery, ListeningProcess, Machine, Network, Packet};
 
 /// The connection of one process to the network.
 pub struct SimTransport {
@@ -111,9 +111,19 @@ impl SimTransport {
         let environment = self.environment.upgrade()?;
         let to = environment.network.machine_at(address);
         let deadline = after(CONNECT_TIMEOUT);
-        arrives(&environment, self.machine, to, deadline).await?;
+        let connecting = Packet {
+            request: Some(RequestKind::Watch),
+            bytes: 0,
+        };
+        arrives(&environment, (self.machine, to), connecting, deadline).await?;
         let listener = environment.network.listener(address);
-        arrives(&environment, to, self.machine, deadline).await?;
+        arrives(
+            &environment,
+            (to, self.machine),
+            Packet::default(),
+            deadline,
+        )
+        .await?;
         Some(listener.map(|listener| listener.key))
     }
 }
@@ -156,10 +166,14 @@ impl Route {
     ) {
         let to = environment.network.machine_at(&self.member.address);
         let deadline = after(self.time);
-        let Some(delivery) = arrives(&environment, self.from, to, deadline).await else {
+        let kind = request.kind;
+        let packet = Packet {
+            request: Some(kind),
+            bytes: request.message.body.len(),
+        };
+        let Some(delivery) = arrives(&environment, (self.from, to), packet, deadline).await else {
             return drop(answered);
         };
-        let kind = request.kind;
         if let Some(after) = delivery.repeat_after {
             environment.coverage.count("network: delivered twice");
             let (environment, request) = (Arc::clone(&environment), request.clone());
@@ -179,18 +193,24 @@ impl Route {
             }
         };
         let is_snapshot = kind == RequestKind::Snapshot;
-        let Some(answer) = deliver(&listener, request).await else {
-            return; // the connection breaks with the process
-        };
-        if is_snapshot && answer.is_ok() {
+        let answer = deliver(&listener, request).await;
+        let body = answer
+            .iter()
+            .flatten()
+            .map(|answer| answer.body.len())
+            .next();
+        if is_snapshot && body.is_some() {
             environment.coverage.count("event: snapshot installed");
         }
-        if arrives(&environment, to, self.from, deadline)
-            .await
-            .is_none()
-        {
+        let packet = Packet {
+            request: None,
+            bytes: body.unwrap_or_default(),
+        };
+        let arrived = arrives(&environment, (to, self.from), packet, deadline).await;
+        // Without an answer, the connection has broken with the process. That must arrive too.
+        let Some(answer) = arrived.and(answer) else {
             return drop(answered);
-        }
+        };
         let fits = |answer: &PeerMessage| answer.body.len() <= MAX_FRAME;
         let too_long = || CallError::Unknown("the answer is too long".to_owned());
         let answer = answer.and_then(|answer| fits(&answer).then_some(answer).ok_or_else(too_long));
@@ -201,13 +221,13 @@ impl Route {
 /// Waits until a message has arrived. Sends a lost message again, as TCP does, until `deadline`.
 async fn arrives(
     environment: &Environment,
-    from: Machine,
-    to: Machine,
+    (from, to): (Machine, Machine),
+    packet: Packet,
     deadline: Instant,
 ) -> Option<Delivery> {
     let mut pause = RETRANSMIT_MIN;
     loop {
-        if let Some(delivery) = environment.network.delivery(from, to) {
+        if let Some(delivery) = environment.network.delivery(from, to, packet) {
             sleep(delivery.delay).await;
             return Some(delivery);
         }

@@ -69,6 +69,8 @@ impl World {
     /// Adds a machine.
     pub fn add(&self, host: Arc<Host>) {
         self.network.add_machine(host.machine, &host.address());
+        self.network
+            .set_distance(host.machine, self.plan.round_trip_ms(host.machine));
         self.hosts.lock().insert(host.machine, host);
     }
 

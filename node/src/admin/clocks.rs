@@ -42,7 +42,7 @@ pub(super) fn warnings(view: &View, times: &Times) -> Vec<String> {
 fn clocks(view: &View, now: Duration) -> BTreeMap<u64, Duration> {
     let peers = view.peers.iter().filter_map(|(id, peer)| {
         // The hello took about half a round trip.
-        let on_the_way = peer.round_trip.unwrap_or_default().checked_div(2)?;
+        let on_the_way = peer.last_trip().unwrap_or_default().checked_div(2)?;
         let sent_at = peer.hello.as_ref()?.clock;
         let clock = sent_at.checked_add(on_the_way)?.checked_add(peer.age()?)?;
         Some((*id, clock))

@@ -7,6 +7,7 @@ mod advice;
 mod client;
 mod clocks;
 mod error;
+pub(crate) mod half_dead;
 mod inviting;
 mod key_status;
 mod notes;
@@ -24,6 +25,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use raft_store::disk;
+use raft_store::state_machine::run_blocking;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -110,5 +112,6 @@ fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
 }
 
 fn store(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
-    disk::write_atomically(path, &[&serde_json::to_vec(value)?])
+    let bytes = serde_json::to_vec(value)?;
+    run_blocking(|| disk::write_atomically(path, &[&bytes]))
 }

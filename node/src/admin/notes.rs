@@ -1,4 +1,4 @@
-//! What nodes say about themselves for their operator: their names, and which load balancers know them.
+//! What nodes say about themselves for their operator: their names, their times, and which load balancers know them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,6 +31,8 @@ struct Note {
     name: Option<String>,
     /// How often each client has asked whether the node is ready.
     checks: BTreeMap<IpAddr, u32>,
+    /// Its `[times]` that differ from the defaults. Versions up to 0.6.0 do not say that.
+    times: Option<BTreeMap<String, u64>>,
 }
 
 /// What this node has noted.
@@ -64,6 +66,7 @@ impl Admin {
         checks.retain(|_, (_, at)| at.elapsed() < SILENCE);
         Note {
             name: self.config.name.clone(),
+            times: Some(self.times.changed()),
             checks: checks
                 .iter()
                 .map(|(client, (count, _))| (*client, *count))
@@ -87,6 +90,25 @@ impl Admin {
             None => self.notes.lock().names.get(&key).cloned(),
         };
         name.unwrap_or_else(|| format!("n{id}"))
+    }
+
+    /// Names the nodes with other `[times]` than this one.
+    pub(super) fn other_times(&self, view: &View) -> Option<String> {
+        let own = self.times.changed();
+        let differs = |id: &u64| {
+            self.note_of(view, *id)
+                .and_then(|note| note.times)
+                .is_some_and(|its| its != own)
+        };
+        let others = view.responding_voters(&self.times).filter(differs);
+        let others: Vec<_> = others.map(|id| format!("node {id}")).collect();
+        (!others.is_empty()).then(|| {
+            format!(
+                "[times] in node.toml differs between this node and {}; write the same on every node, and restart one \
+                 at a time, each when the status says that a node may fail",
+                others.join(" and ")
+            )
+        })
     }
 
     /// Names the nodes that a load balancer does not check. Only for clusters of `quorate setup`: elsewhere, each node

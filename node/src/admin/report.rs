@@ -14,7 +14,7 @@ use tezos::PublicKeyHash;
 use super::signing::{Evidence, Outlook, Signing};
 use super::today::{KeyToday, Today};
 use super::types::{KeyPolicyReport, KeyReport, KeyReports, NodeReport, Status, UnsignedRequest};
-use super::{Admin, clocks};
+use super::{Admin, clocks, half_dead};
 use crate::cluster::{Capabilities, OldNode, View, responds};
 use crate::metrics::Recent;
 use crate::peers::peer_table::PeerState;
@@ -227,8 +227,10 @@ fn is_connecting(admin: &Admin, view: &View) -> bool {
     let own = admin.cluster.capabilities();
     let responding = view.responding(&own, &admin.times).len();
     let knows_all = view.leader.is_some() && responding == view.voters.len();
-    let mut peers = view.peers.iter().filter(|(id, _)| view.voters.contains(id));
-    let is_trusted = peers.all(|(id, _)| view.trusted_by(*id).len() == view.voters.len());
+    let is_accepted = |id: &u64| {
+        view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters
+    };
+    let is_trusted = view.voters.iter().all(is_accepted);
     // Waiting does not bring back a process that has ended.
     let is_new = is_new && !view.peers.values().any(|peer| peer.has_ended());
     view.cluster.is_some() && is_new && !(knows_all && is_trusted)
@@ -310,6 +312,11 @@ fn warnings(admin: &Admin, view: &View) -> Vec<String> {
             warnings.push(format!("no recent hello from node {id}: {why}"));
         }
     }
+    warnings.extend(half_dead::stuck(view));
+    if !is_incomplete {
+        warnings.extend(half_dead::links(view, &admin.times));
+    }
+    warnings.extend(admin.other_times(view));
     let peers = view.peers.iter();
     let disks = peers.filter_map(|(id, peer)| Some((*id, peer.trusted_hello()?.disk)));
     let own = view.me.map(|me| (me, admin.cluster.capabilities().disk));
@@ -325,10 +332,10 @@ fn warnings(admin: &Admin, view: &View) -> Vec<String> {
         }
     }
     warnings.extend(clocks::warnings(view, &admin.times));
-    let beat = view.last_fsync.saturating_mul(2);
-    if beat > admin.times.heartbeat {
+    // Not for one slow fsync, which every disk has.
+    if own.is_some_and(|(_, disk)| disk == DiskHealth::Slow) {
         warnings.push(format!(
-            "the disk is slow: twice the last fsync is {beat:.1?}, longer than the heartbeat of {:?}; \
+            "the disk is slow: its last fsyncs took more than half the heartbeat of {:?}; \
              raise heartbeat_ms and the times that depend on it on every node",
             admin.times.heartbeat
         ));

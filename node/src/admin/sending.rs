@@ -23,7 +23,7 @@ impl Admin {
         nodes: &[Fingerprint],
         keys: &[PublicKeyHash],
     ) -> Result<Vec<String>, String> {
-        if !self.is_up_to_date(self.times.deadline).await {
+        if !self.is_up_to_date(self.cluster.deadline()).await {
             return Err(
                 "no majority confirms who is a member, so nothing was sent; see `quorate check`"
                     .to_owned(),
@@ -64,7 +64,7 @@ impl Admin {
     ) -> Result<Result<(), String>, CallError> {
         let statuses = self
             .cluster
-            .key_status(to.id, &[key], self.times.deadline)
+            .key_status(to.id, &[key], self.cluster.deadline())
             .await?;
         if statuses.iter().all(|status| status.error.is_none()) {
             return Ok(Ok(()));
@@ -108,7 +108,7 @@ impl KeyReceiver for Admin {
         step: Delivery,
     ) -> BoxFuture<'static, Result<Receipt, String>> {
         Box::pin(async move {
-            self.is_up_to_date(self.times.deadline).await;
+            self.is_up_to_date(self.cluster.deadline()).await;
             if !self.is_enrolled(&key) {
                 return Err(
                     "it does not know that the key is enrolled; run `quorate key send`".to_owned(),

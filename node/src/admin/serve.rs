@@ -90,7 +90,7 @@ async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
     if admin.cluster.replica().is_some() {
         // Another node may just have changed a key. Without a majority, old keys are better than none.
-        admin.is_up_to_date(admin.times.deadline).await;
+        admin.is_up_to_date(admin.cluster.deadline()).await;
     }
     Json(report::keys(&admin))
 }

@@ -1,14 +1,15 @@
 //! Sends hellos to all peers: twice a second, and more often until both nodes trust each other. One
 //! exchange tells both of them.
 //!
-//! When this node can do something else or trusts another boot, it sends them immediately: a leader needs to
-//! know who can take over.
+//! When this node can do something else, trusts another boot, reaches other nodes or begins to lead, it sends them
+//! immediately: a leader needs to know who can take over, and a node whose disk hangs who has done that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft_store::codec;
+use raft_store::codec::{self, CodecError};
 use raft_store::member::Member;
+use raft_store::mutant::{self, Mutant};
 use raft_store::runtime::within;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -16,9 +17,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::member::RaftNode;
 use super::peer_server::HelloReply;
 use super::{Inner, peer_timeout};
+use crate::config::stretch;
 use crate::exit::{Exit, ExitError};
-use crate::peers::transport::{Peer, RequestKind};
+use crate::peers::peer_table::NumberedHello;
+use crate::peers::transport::{PACKET_MAX, Peer, RequestKind};
 use crate::peers::trust::PeerTrust;
+
+/// The tag of the bytes in a hello that only make it longer.
+const PADDING_TAG: u8 = 4;
 
 /// Runs until it is aborted.
 pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
@@ -29,13 +35,15 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
     // that an old one does not overwrite what a new one found.
     let mut last = BTreeMap::<u64, (Option<Instant>, AbortHandle)>::new();
     let mut capabilities = inner.capabilities.subscribe();
-    let (mut peers, mut trusted) = (inner.peers.changes(), BTreeMap::new());
+    let (mut view, mut told) = (inner.view.subscribe(), None);
     loop {
         let has_news = tokio::select! {
             // The senders are parts of `inner`, so they exist as long as this loop.
             _ = capabilities.changed() => true,
-            _ = peers.changed() => {
-                std::mem::replace(&mut trusted, inner.peers.trusted_boots()) != trusted
+            _ = view.changed() => {
+                let view = view.borrow();
+                let news = (inner.peers.trusted_boots(), view.unreachable.clone(), view.is_leader);
+                told.replace(news) != told
             }
             Some(_) = exchanges.join_next() => false,
             _ = tick.tick() => false,
@@ -60,6 +68,15 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
         }
         inner.stop_as_duplicate();
     }
+}
+
+/// Encodes a hello so that it fills a packet. A link that passes it passes every message.
+fn padded(mut numbered: NumberedHello) -> Result<Vec<u8>, CodecError> {
+    let missing = usize::from(PACKET_MAX).saturating_sub(codec::encode(&numbered)?.len());
+    if !mutant::active(Mutant::HelloNotPadded) {
+        numbered.hello.more.insert(PADDING_TAG, vec![0; missing]);
+    }
+    codec::encode(&numbered)
 }
 
 impl Inner {
@@ -101,15 +118,24 @@ impl Inner {
         id: u64,
         member: &Member,
     ) -> Result<PeerTrust, String> {
-        let hello =
-            codec::encode(&self.next_hello(raft_node)).map_err(|error| error.to_string())?;
-        let timeout = self.times.hello_interval;
+        let hello = padded(self.next_hello(raft_node)).map_err(|error| error.to_string())?;
+        let (before, timeout) = self.peers.read(id, |peer| {
+            // After a failure, the peer may be farther away than this node knows.
+            let least = peer.call_error.as_ref().map(|_| self.times.patience());
+            let timeout = stretch(peer_timeout(&self.times), 4, peer.distance());
+            (peer.last_hello(), timeout.max(least.unwrap_or_default()))
+        });
         let response = self
             .clients
             .call(id, member, RequestKind::Hello, hello, timeout);
         let response = response.await.map_err(|error| error.to_string())?;
         let HelloReply { trust, hello } =
             codec::decode(&response.body).map_err(|error| error.to_string())?;
+        let boot = hello.hello.boot;
+        if before.is_some_and(|before| before.0 == boot && before.1 >= hello.sequence) {
+            let sign = "its answer is older than a hello that came before the question";
+            self.peers.record_restore(id, boot, sign);
+        }
         let peer = Peer {
             id,
             key: member.fingerprint,

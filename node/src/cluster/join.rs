@@ -50,7 +50,7 @@ impl Cluster {
         number: u64,
         member: &Member,
     ) -> Result<ClusterBinding, String> {
-        let timeout = self.0.times.rpc_timeout;
+        let timeout = self.0.times.patience();
         let clients = &self.0.clients;
         let response = clients.call(number, member, RequestKind::Join, Vec::new(), timeout);
         let response = response.await.map_err(|error| error.to_string())?;

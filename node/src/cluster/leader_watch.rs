@@ -1,95 +1,196 @@
-//! Starts an election as soon as the process of the leader has ended.
+//! Sends the leader's heartbeats, and starts an election when its process has ended or it is silent.
 //!
-//! **Invariant:** this only starts an election earlier, with a pre-vote. So one node that is wrong
-//! about the leader deposes nobody.
+//! Openraft could do both, but with times that are fixed at the start and must fit the longest round trip. Its
+//! timer remains as a last resort.
+//!
+//! **Invariant:** an election starts with a pre-vote, which a node grants only if it misses the leader too. So
+//! one node that is wrong about the leader deposes nobody.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::TransferLeaderRequest;
-use tokio::time::{Instant, timeout};
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+use raft_store::mutant::{self, Mutant};
+use raft_store::types::Types;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::capabilities::rank;
 use super::member::RaftNode;
+use super::peer_server::not_handled;
 use super::{Inner, View, peer_timeout};
+use crate::config::stretch;
+use crate::peers::peer_table::PeerState;
+use crate::peers::transport::CallError;
 
-/// How long the first candidate waits. The others grant no pre-vote until they have noticed the end too.
+/// How long the first candidate waits. Nodes up to 0.6.0 refuse a pre-vote until they have noticed the end too.
 const FIRST_WAIT: Duration = Duration::from_millis(2);
 
 /// The shortest time that each candidate waits for the one before it, which may be unable to win.
 const TURN_MIN: Duration = Duration::from_millis(15);
 
-/// Runs until it is aborted.
-pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
+/// Sends heartbeats while this node leads. Runs until it is aborted.
+pub(super) async fn beat(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
     let mut view = inner.view.subscribe();
-    let has_ended = |view: &View| {
-        let leader = view.leader.and_then(|leader| view.peers.get(&leader));
-        leader.is_some_and(|leader| leader.has_ended())
-    };
+    while view.wait_for(|view| view.is_leader).await.is_ok() {
+        raft_node.raft.trigger().heartbeat().await.ok();
+        sleep(inner.times.heartbeat).await;
+    }
+}
+
+/// Starts elections. Runs until it is aborted.
+pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
+    let (mut term, mut since) = (0, Instant::now());
     loop {
-        let ended = view.wait_for(has_ended).await;
-        let Ok((Some(leader), term)) = ended.map(|view| (view.leader, view.term)) else {
-            return;
+        // A term that has just begun may get its leader in a moment.
+        let term_since = |view: &View| {
+            if std::mem::replace(&mut term, view.term) != view.term || view.is_leader {
+                since = Instant::now();
+            }
+            since.elapsed().min(inner.silence())
         };
-        inner.elect_next(&raft_node, leader, term).await;
-        // If that failed, Raft's timeouts decide.
-        let is_over = |view: &View| view.leader != Some(leader) || view.term != term;
-        drop(view.wait_for(is_over).await);
+        inner.miss_leader(term_since).await;
+        inner.elect_next(&raft_node).await;
     }
 }
 
 impl Inner {
-    /// Gives up the lease of a leader that has ended in this term, and tries to replace it.
-    async fn elect_next(&self, raft_node: &RaftNode, leader: u64, term: u64) {
-        let raft = &raft_node.raft;
-        let metrics = raft.metrics().borrow_watched().clone();
-        if metrics.current_leader != Some(leader) {
-            return;
+    /// Returns for how long this node has heard no leader. While it stores a message, the leader sends no other.
+    fn silence(&self) -> Duration {
+        match self.appending.available_permits() {
+            0 => Duration::ZERO,
+            _ => self.append_at.lock().elapsed(),
         }
-        tracing::warn!(leader, "the process of the leader has ended");
-        let give_up_lease = TransferLeaderRequest::new(metrics.vote, leader, None);
-        raft.handle_transfer_leader(give_up_lease).await.ok();
-        let capabilities = self.own_capabilities();
-        if !capabilities.may_lead() || !self.may_win(raft_node) {
-            return;
-        }
-        let mut others = self.view.borrow().alive(peer_timeout(&self.times));
-        others.remove(&leader);
-        let own = rank(raft_node.binding.me, &capabilities.criteria());
-        let others = others.iter();
-        let earlier = others.filter(|(id, other)| rank(**id, &other.criteria()) < own);
-        let earlier = u32::try_from(earlier.count()).unwrap_or_default();
-        let (mut turn, mut term) = (self.turn(), term);
-        let mut view = self.view.subscribe();
-        let has_leader = |view: &View| view.leader.is_some_and(|now| now != leader);
-        // One after the other, so that the votes are not split.
-        let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(earlier));
-        let started = Instant::now();
-        while started.elapsed() < self.times.election_max
-            && timeout(wait, view.wait_for(has_leader)).await.is_err()
-        {
-            let now = view.borrow().term;
-            if std::mem::replace(&mut term, now) == now {
-                raft.trigger().elect(true).await.ok();
-                // Not at the end of a turn, when the next candidate starts.
-                wait = turn.mul_f32(0.7);
-            } else {
-                // An election has begun. It may only be slow, or the votes were split all the same.
-                turn = turn.saturating_mul(2);
-                wait = turn.saturating_mul(earlier.saturating_add(1));
+    }
+
+    /// Waits until the process of the leader has ended, or `silence` is too long.
+    async fn miss_leader(&self, mut silence: impl FnMut(&View) -> Duration) {
+        let mut left = |view: &View| {
+            let leader = view.leader.and_then(|leader| view.peers.get(&leader));
+            // TCP needs a round trip to repeat a lost packet. Not the one to the leader: the followers must miss it
+            // together, or their turns collide.
+            let limit = view.stretch(
+                self.times.heartbeat.saturating_add(self.times.election_max),
+                1,
+            );
+            let left = limit.saturating_sub(silence(view));
+            match leader.is_some_and(PeerState::has_ended) || view.is_only_voter() {
+                _ if view.is_leader => Some(limit),
+                true => None,
+                false => (!left.is_zero()).then_some(left),
             }
+        };
+        let mut view = self.view.subscribe();
+        loop {
+            let Some(left) = left(&view.borrow_and_update()) else {
+                return;
+            };
+            timeout(left, view.changed()).await.ok();
         }
+    }
+
+    /// Answers a pre-vote if this node misses its leader too. It waits a moment for that, because two followers seldom
+    /// miss it at the same time, and asking again would cost a round trip.
+    pub(super) async fn pre_vote(
+        &self,
+        raft_node: &RaftNode,
+        request: VoteRequest<Types>,
+    ) -> Result<VoteResponse<Types>, CallError> {
+        let (followed, term) = {
+            let view = self.view.borrow();
+            (view.leader.is_some() && !view.is_leader, view.term)
+        };
+        let its_last = request.last_log_id;
+        if followed && !mutant::active(Mutant::LeaderNotMissed) {
+            let missed = self.miss_leader(|_| self.silence());
+            let missed = timeout(self.times.election_max, missed).await;
+            missed.map_err(|_elapsed| not_handled("this node still hears its leader"))?;
+            give_up_lease(raft_node, term).await;
+        }
+        let response = raft_node
+            .raft
+            .pre_vote(request)
+            .await
+            .map_err(not_handled)?;
+        // The other node cannot win with its shorter log, so this one need not wait for its turn.
+        if followed && its_last < response.last_log_id && self.is_candidate(raft_node) {
+            raft_node.raft.trigger().elect(true).await.ok();
+        }
+        Ok(response)
+    }
+
+    /// Tries to become the leader, until there is one.
+    async fn elect_next(&self, raft_node: &RaftNode) {
+        let (started, mut view) = (Instant::now(), self.view.subscribe());
+        let (lost, first_term) = {
+            let view = view.borrow();
+            (view.leader, view.term)
+        };
+        if let Some(leader) = lost {
+            tracing::warn!(
+                leader,
+                "the process of the leader has ended, or it is silent"
+            );
+            give_up_lease(raft_node, first_term).await;
+        }
+        let has_leader = |view: &View| {
+            let is_new = (view.leader, view.term) != (lost, first_term);
+            (is_new && view.leader.is_some()) || *self.append_at.lock() > started
+        };
+        let (mut turn, mut term) = (self.turn(lost), first_term);
+        // One after the other, so that the votes are not split.
+        let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(self.earlier(lost)));
+        while timeout(wait, view.wait_for(has_leader)).await.is_err() {
+            let now = view.borrow().term;
+            wait = if std::mem::replace(&mut term, now) != now {
+                // An election has begun. It may only be slow, or the votes were split all the same.
+                turn = turn.saturating_mul(2).min(self.times.patience());
+                turn.saturating_mul(self.earlier(lost).saturating_add(1))
+            } else if self.is_candidate(raft_node) {
+                raft_node.raft.trigger().elect(true).await.ok();
+                // Not at the end of a turn, when the next candidate starts.
+                match started.elapsed() < self.times.election_max {
+                    true => turn.mul_f32(0.7),
+                    false => turn.mul_f32(0.7).max(self.times.election_min),
+                }
+            } else {
+                self.times.heartbeat
+            };
+        }
+    }
+
+    /// Returns the number of candidates that should try before this node.
+    fn earlier(&self, lost: Option<u64>) -> u32 {
+        let own = self.own_capabilities().criteria();
+        let view = self.view.borrow();
+        let own = rank(view.me.unwrap_or_default(), &own);
+        let others = view.alive(peer_timeout(&self.times)).into_iter();
+        let others = others.filter(|(id, _)| Some(*id) != lost && !view.stuck.contains_key(id));
+        let earlier = others.filter(|(id, other)| rank(*id, &other.criteria()) < own);
+        u32::try_from(earlier.count()).unwrap_or_default()
     }
 
     /// Returns more than a candidate needs until the others have its vote request: on a slow network or
     /// disk, a fixed time would interrupt each attempt.
-    fn turn(&self) -> Duration {
+    fn turn(&self, lost: Option<u64>) -> Duration {
         let view = self.view.borrow();
-        let peers = view.peers.values().filter(|peer| !peer.has_ended());
-        let round_trip = peers.filter_map(|peer| peer.round_trip).max();
-        let needed = round_trip.unwrap_or_default().saturating_mul(2);
-        let needed = needed.saturating_add(view.last_fsync);
-        needed.min(self.times.heartbeat).max(TURN_MIN)
+        let peers = view.peers.iter().filter(|(id, _)| Some(**id) != lost);
+        let distance = peers.map(|(_, peer)| peer.distance()).max();
+        let fsync = view.last_fsync.min(self.times.heartbeat);
+        stretch(fsync, 2, distance.unwrap_or_default()).max(TURN_MIN)
+    }
+}
+
+/// Lets this node vote although the lease of its leader in `term` has not ended. This lasts for the rest of the term, so from then on
+/// only [`Inner::pre_vote`] protects that leader.
+async fn give_up_lease(raft_node: &RaftNode, term: u64) {
+    let raft = &raft_node.raft;
+    let metrics = raft.metrics().borrow_watched().clone();
+    if let Some(leader) = metrics
+        .current_leader
+        .filter(|id| *id != metrics.id && metrics.current_term == term)
+    {
+        let to_itself = TransferLeaderRequest::new(metrics.vote, leader, None);
+        raft.handle_transfer_leader(to_itself).await.ok();
     }
 }

@@ -1,24 +1,22 @@
-//! Transfers leadership: to a node that can sign more, and on request.
+//! Transfers leadership: to a node that can do more or is nearer to the baker, and on request.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver as _;
-use openraft::errors::Fatal;
 use raft_store::command::{FORMAT, OperatorCommand};
-use raft_store::data_dir::CREATE_AGAIN;
+use raft_store::mutant::{self, Mutant};
 use raft_store::replica::Replica;
 use raft_store::state::State;
-use raft_store::types::Types;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::capabilities::{better_leader, transfer_target};
 use super::member::RaftNode;
 use super::requests::after;
-use super::{Cluster, Inner, StateCheck, View, peer_timeout};
-use crate::exit::{Exit, ExitError};
+use super::{Capabilities, Cluster, Inner, View, peer_timeout};
+use crate::config::{DISTANCE_MAX, stretch};
 
 /// Why leadership was not transferred.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -40,13 +38,15 @@ const ORDER_TIME: Duration = Duration::from_secs(2);
 /// Returns how long a node that starts with this state waits for an order to stop.
 pub(super) fn order_time(state: &State) -> Duration {
     let mut lost = state.lost_clusters.values();
+    // The order needs three round trips, and nobody has measured the distance between the two clusters.
+    let far = |time| stretch(time, 3, DISTANCE_MAX);
     if state.keys.values().all(|key| key.watermarks.is_empty()) {
         Duration::ZERO // no cluster has recovered the keys of one that never signed
     } else if lost.any(|lost| lost.missing().next().is_some()) {
         // After a power cut of both clusters, the old one is stopped before the new one signs.
-        ORDER_TIME.saturating_mul(3)
+        far(ORDER_TIME.saturating_mul(3))
     } else {
-        ORDER_TIME
+        far(ORDER_TIME)
     }
 }
 
@@ -62,45 +62,105 @@ pub(super) struct Transfer {
     started: Instant,
 }
 
+/// A follower through which all requests of a while came.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Asker {
+    node: u64,
+    first: Instant,
+    last: Instant,
+}
+
+/// Below this round trip, forwarding costs too little to move the leadership.
+const FORWARDING_MAX: Duration = Duration::from_millis(20);
+
+/// After this time, a leader tries again to move to the node that the baker asks.
+const RETURN_AFTER: Duration = Duration::from_secs(3600);
+
 /// Runs until it is aborted.
 pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
-    let mut tick = interval(cluster.0.times.heartbeat);
+    let inner = &cluster.0;
+    let mut tick = interval(inner.times.heartbeat);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        cluster.0.set_candidate(&raft_node);
-        let leads = cluster.0.view.borrow().is_leader;
-        {
-            let mut since = cluster.0.leads_since.lock();
-            *since = since.or_else(|| Some(Instant::now())).filter(|_| leads);
-        }
-        if !leads || cluster.continue_transfer(&raft_node).await {
+        let is_candidate = inner.is_candidate(&raft_node);
+        raft_node.raft.runtime_config().elect(is_candidate);
+        if !inner.view.borrow().is_leader {
+            (*inner.leads_since.lock(), *inner.asker.lock()) = (None, None);
             continue;
         }
-        agree_on_format(&cluster, &raft_node.replica).await;
-        let interval = cluster.0.times.transfer_interval;
-        let own = cluster.0.own_capabilities();
-        // Without a key, every request for it fails. Any other reason can wait.
-        let can_wait = own.can_sign.values().all(|can_sign| *can_sign);
-        let leaves = cluster.0.view.borrow().is_leaving();
-        let last = *cluster.0.transfer.lock();
-        if can_wait && last.is_some_and(|last| last.started.elapsed() < interval) {
+        inner.leads_since.lock().get_or_insert_with(Instant::now);
+        if cluster.continue_transfer(&raft_node).await {
             continue;
         }
-        let followers = cluster
-            .0
-            .view
-            .borrow()
-            .successors(&cluster.0.times, own.draining);
-        let better = better_leader(&own, &followers);
-        if let Some(to) = better.or_else(|| transfer_target(&followers).filter(|_| leaves)) {
-            tracing::info!(to, "transferring leadership to a node that can do more");
-            cluster.start_transfer(&raft_node, to).await;
+        match inner.next_leader() {
+            Some((to, why)) => {
+                tracing::info!(to, "transferring leadership {why}");
+                cluster.start_transfer(&raft_node, to).await;
+            }
+            None => agree_on_format(&cluster, &raft_node.replica).await,
         }
     }
 }
 
 impl Inner {
+    /// Returns the node that should lead instead of this one now, and why.
+    fn next_leader(&self) -> Option<(u64, &'static str)> {
+        let (own, last) = (self.own_capabilities(), *self.transfer.lock());
+        let view = self.view.borrow();
+        let followers = view.successors(&self.times, own.draining);
+        if view.hangs(&self.times) && !mutant::active(Mutant::StuckLeaderStays) {
+            let why = "because the disk or the audit file of this node hangs";
+            return transfer_target(&followers).map(|to| (to, why));
+        }
+        // Without a key, every request for it fails. Any other reason can wait.
+        let can_wait = own.can_sign.values().all(|can_sign| *can_sign);
+        if can_wait
+            && last.is_some_and(|last| last.started.elapsed() < self.times.transfer_interval)
+        {
+            return None;
+        }
+        let better = better_leader(&own, &followers);
+        let better = better.or_else(|| transfer_target(&followers).filter(|_| view.is_leaving()));
+        let nearer = || {
+            Some((
+                self.nearer_leader(&view, &own, &followers)?,
+                "to the node that the baker asks",
+            ))
+        };
+        better
+            .map(|to| (to, "to a node that can do more"))
+            .or_else(nearer)
+    }
+
+    /// Returns the far follower that gets all requests, if it can do as much as this node. It is the faster leader,
+    /// because it reaches a majority no later than through this node.
+    fn nearer_leader(
+        &self,
+        view: &View,
+        own: &Capabilities,
+        followers: &BTreeMap<u64, Capabilities>,
+    ) -> Option<u64> {
+        let Asker { node, first, last } = (*self.asker.lock())?;
+        // Between two levels if there is a pause, so that no request waits for the transfer.
+        let is_quiet = last.elapsed() >= self.times.deadline;
+        let needed = self
+            .times
+            .transfer_interval
+            .saturating_mul(if is_quiet { 1 } else { 2 });
+        let is_far = view.peers.get(&node)?.distance() > FORWARDING_MAX;
+        let is_able = followers
+            .get(&node)?
+            .criteria()
+            .is_superset(&own.criteria());
+        // A node that gives way again and again, such as one with an SD card, must not get the leadership back each time.
+        let was_tried = self
+            .transfer
+            .lock()
+            .is_some_and(|last| last.to == node && last.started.elapsed() < RETURN_AFTER);
+        (last.duration_since(first) >= needed && is_far && is_able && !was_tried).then_some(node)
+    }
+
     /// Returns whether this node passes its own candidate filter, and no order to stop has come.
     pub(super) fn may_win(&self, raft_node: &RaftNode) -> bool {
         let durable = raft_node.log.durable().last;
@@ -109,21 +169,18 @@ impl Inner {
         self.candidate_filter.check(durable).is_ok() && self.has_waited_for_order(raft_node)
     }
 
-    /// Sets whether this node may become a candidate. It must pass its own candidate filter. If it
+    /// Returns whether this node may become a candidate. It must pass its own candidate filter. If it
     /// is of no use as a leader, it waits for three more election timeouts. It never waits forever,
     /// because it may have the longest log.
-    fn set_candidate(&self, raft_node: &RaftNode) {
+    pub(super) fn is_candidate(&self, raft_node: &RaftNode) -> bool {
         let may_win = self.may_win(raft_node);
-        let late = self.times.election_max.saturating_mul(3);
         let view = self.view.borrow();
+        let late = view.stretch(self.times.election_max.saturating_mul(3), 3);
         let leader = view.leader.filter(|leader| view.me != Some(*leader));
         // A leader that restarted sends hellos, but no longer leads.
         let leader_is_silent = leader.is_none() || self.append_at.lock().elapsed() > late;
-        let is_useful = self.capabilities.borrow().may_lead();
-        raft_node
-            .raft
-            .runtime_config()
-            .elect(may_win && (is_useful || leader_is_silent));
+        let is_useful = self.capabilities.borrow().may_lead() && !view.is_stuck();
+        may_win && (is_useful || leader_is_silent)
     }
 
     /// Returns whether a cluster that has replaced this one had a moment to stop this node. The time
@@ -186,6 +243,19 @@ fn next_format(agreed: u16, voters: &[Vec<u16>]) -> Option<u16> {
 }
 
 impl Cluster {
+    /// Notes a request that came through this follower, or directly.
+    pub(crate) fn note_request(&self, follower: Option<u64>) {
+        let (mut asker, now) = (self.0.asker.lock(), Instant::now());
+        let is_same =
+            |it: &Asker| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
+        let first = asker.filter(is_same).map_or(now, |it| it.first);
+        *asker = follower.map(|node| Asker {
+            node,
+            first,
+            last: now,
+        });
+    }
+
     /// Transfers leadership to the voter that can do most, and waits until another node leads. This
     /// may be a third one, if the voter does not take over within `election_max`.
     ///
@@ -233,7 +303,7 @@ impl Cluster {
         let Some(Transfer { to, started, .. }) = last.filter(|last| last.term == now) else {
             return false;
         };
-        if started.elapsed() < self.0.times.election_max {
+        if started.elapsed() < self.stretch(self.0.times.election_max, 3) {
             // It ignores a request that comes before the last log entry.
             raft_node.raft.trigger().transfer_leader(to).await.ok();
             return true;
@@ -249,65 +319,6 @@ impl Cluster {
         self.start_transfer(raft_node, next).await;
         true
     }
-}
-
-/// Keeps the view of the cluster up to date, and stops this node if Raft fails.
-pub(super) async fn watch(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
-    let mut is_closed = false;
-    let mut server = raft_node.raft.server_metrics();
-    let mut peers = inner.peers.changes();
-    let mut tick = interval(inner.times.heartbeat);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        inner.pins.replace(raft_node.pins());
-        let view = inner.current_view(&raft_node);
-        if let StateCheck::Wrong { nodes, entry } = &view.state_check {
-            let what = format!(
-                "the state of this node differs from that of nodes {nodes:?} at entry {entry}; leave \
-                 it stopped, or {CREATE_AGAIN}"
-            );
-            inner.stop(ExitError::new(Exit::Damaged, what));
-        }
-        // Openraft reports a new leader a moment before it updates the metrics that the view has.
-        let is_behind = view.leader != server.borrow_watched().current_leader;
-        inner.view.send_replace(view);
-        let metrics = raft_node.raft.metrics().borrow_watched().clone();
-        // After a panic, Raft's metrics never change again, so the node would look healthy. After
-        // any other failure, they hold the reason.
-        let panicked = || is_closed.then_some(Fatal::Panicked);
-        if let Some(fatal) = metrics.running_state.err().or_else(panicked) {
-            if let Some(error) = exit_error(&fatal) {
-                inner.stop(error);
-            }
-            return;
-        }
-        tokio::select! {
-            changed = server.changed() => is_closed = changed.is_err(),
-            _ = peers.changed() => {}
-            () = sleep(Duration::from_millis(1)), if is_behind => {}
-            _ = tick.tick() => {}
-        }
-    }
-}
-
-/// Returns the error if Raft has failed, or none if it was shut down. A panic means that the state
-/// is inconsistent.
-pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
-    match fatal {
-        Fatal::Stopped => None,
-        Fatal::Panicked => {
-            let what = "Raft found inconsistent data and stopped; see the log above";
-            Some(ExitError::new(Exit::Damaged, what))
-        }
-        Fatal::StorageError(error) => Some(storage_error(format!("Raft stopped: {error}"))),
-    }
-}
-
-/// Returns the error for a store that has failed. Only its text is left, which shows whether it is an I/O
-/// error. All others are damaged files or entries.
-pub(super) fn storage_error(what: String) -> ExitError {
-    let is_io = what.contains("os error") || what.contains("IO error");
-    ExitError::new(if is_io { Exit::Io } else { Exit::Damaged }, what)
 }
 
 #[cfg(test)]

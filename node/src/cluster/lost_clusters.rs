@@ -103,7 +103,7 @@ impl Cluster {
 
     /// Returns why this leader must not sign now: a lost cluster may sign the same levels.
     pub fn lost_cluster_signs(&self) -> Option<String> {
-        let replica = self.replica()?;
+        let (replica, handover) = (self.replica()?, self.stretch(HANDOVER_TIME, 3));
         let lost = &replica.state().lost_clusters;
         let running = self.0.old_nodes.lock();
         for known in lost.values() {
@@ -118,7 +118,7 @@ impl Cluster {
             }
         }
         let since = *self.0.leads_since.lock();
-        let is_new = since.is_none_or(|since| since.elapsed() < HANDOVER_TIME);
+        let is_new = since.is_none_or(|since| since.elapsed() < handover);
         let mut missing = lost.values().flat_map(LostCluster::missing);
         (is_new && missing.next().is_some()).then(|| {
             "this leader first asks the nodes of the lost cluster what they have signed; try again"

@@ -21,7 +21,8 @@ use raft_store::state_machine::{Raft, StateReader};
 use tokio::time::Instant;
 
 use super::capabilities::SHARES_TAG;
-use super::view::View;
+use super::progress::STUCK_TAG;
+use super::view::{Stuck, View};
 use super::{Inner, peer_timeout, state_check};
 use crate::exit::{Exit, ExitError};
 use crate::peers::peer_table::{Leadership, NumberedHello, TRUSTED_TAG};
@@ -130,6 +131,9 @@ impl Inner {
         if !capabilities.shares.is_empty() {
             more.extend(codec::encode(&capabilities.shares).map(|shares| (SHARES_TAG, shares)));
         }
+        if self.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk) {
+            more.insert(STUCK_TAG, Vec::new());
+        }
         let hello = Hello {
             cluster: raft_node.binding.cluster_id,
             fingerprint: self.data_dir.fingerprint(),
@@ -224,6 +228,8 @@ impl Inner {
             peers,
             acked_at: acked.collect(),
             silent,
+            stuck: BTreeMap::new(),
+            delay: Duration::ZERO,
             members,
         }
     }

@@ -12,12 +12,14 @@ mod membership;
 mod outstanding;
 mod peer_server;
 mod peer_watch;
+mod progress;
 mod raft_config;
 mod requests;
 mod shares;
 mod start;
 mod state_check;
 pub mod view;
+mod view_loop;
 
 #[cfg(test)]
 #[expect(
@@ -45,8 +47,8 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::bootstrap::{BootstrapError, MemberSpec};
 pub use self::capabilities::Capabilities;
-use self::leadership::Transfer;
 pub use self::leadership::TransferError;
+use self::leadership::{Asker, Transfer};
 pub use self::lost_clusters::OldNode;
 use self::member::RaftNode;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
@@ -55,8 +57,8 @@ pub(crate) use self::requests::{KeyReceiver, after};
 pub use self::shares::NodeShares;
 pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
-pub use self::view::View;
 pub(crate) use self::view::responds;
+pub use self::view::{Stuck, View};
 use crate::config::{Snapshots, Times};
 use crate::exit::{Exit, ExitError};
 use crate::peers::candidate_filter::CandidateFilter;
@@ -113,11 +115,13 @@ struct Inner {
     /// When this node last accepted a message of a leader, or started.
     append_at: Mutex<Instant>,
     /// Held while Raft handles a message of the leader.
-    appending: tokio::sync::Mutex<()>,
+    appending: tokio::sync::Semaphore,
     /// Why nodes of lost clusters do not stop, by key.
     old_nodes: Mutex<BTreeMap<Fingerprint, String>>,
     /// Since when this node leads.
     leads_since: Mutex<Option<Instant>>,
+    /// The follower through which the last requests to this leader came.
+    asker: Mutex<Option<Asker>>,
     /// The number of the last hello.
     sequence: Mutex<u64>,
     tasks: Mutex<JoinSet<()>>,
@@ -138,6 +142,17 @@ impl Cluster {
     pub(crate) fn state_with_whole_log(&self) -> Option<(State, u64)> {
         let raft_node = self.0.raft_node.get()?;
         raft_node.reader.with_whole_log(&raft_node.log).ok()
+    }
+
+    /// Returns a time that is meant for a local network, plus some round trips to the farthest member.
+    pub(crate) fn stretch(&self, time: Duration, trips: u32) -> Duration {
+        self.0.view.borrow().stretch(time, trips)
+    }
+
+    /// Returns the time limit of a request. It gets two round trips to miss a leader, two to elect the next one, and two
+    /// to forward and commit.
+    pub(crate) fn deadline(&self) -> Duration {
+        self.stretch(self.0.times.deadline, 6)
     }
 
     /// Returns the clock of this node, as the time since 1970.

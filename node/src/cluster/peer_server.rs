@@ -12,7 +12,7 @@ use raft_store::codec::{self, Request, Response};
 use raft_store::hello::Boot;
 use raft_store::types::{LeaderId, Types};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Inner;
 use super::join;
@@ -154,9 +154,10 @@ impl Inner {
             Request::Append(r) => {
                 // One after the other, because openraft stops if it has to note the end of the log for
                 // one message after it has begun to write the entries of the next one.
-                let one_at_a_time = self.appending.lock().await;
+                // While the disk hangs, those that wait must not fill the connection.
+                let turn = timeout(self.times.patience(), self.appending.acquire()).await;
+                let _one_at_a_time = turn.map_err(|_elapsed| not_handled("its disk hangs"))?;
                 let appended = raft.append_entries(r).await.map_err(not_handled)?;
-                drop(one_at_a_time);
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     *self.append_at.lock() = Instant::now();
                     // The leader has waited for an order to stop, or led before this node started.
@@ -175,11 +176,7 @@ impl Inner {
                 }
                 Response::Vote(vote)
             }
-            Request::PreVote(r) => raft
-                .pre_vote(r)
-                .await
-                .map(Response::Vote)
-                .map_err(not_handled)?,
+            Request::PreVote(r) => Response::Vote(self.pre_vote(raft_node, r).await?),
             Request::TransferLeader(r) => raft
                 .handle_transfer_leader(r)
                 .await
@@ -229,6 +226,6 @@ fn check_same_sender(peer: Peer, sender: u64) -> Result<(), CallError> {
     )))
 }
 
-fn not_handled(error: impl ToString) -> CallError {
+pub(super) fn not_handled(error: impl ToString) -> CallError {
     CallError::NotHandled(error.to_string())
 }

@@ -81,7 +81,7 @@ impl Inner {
         }
         for _ in 0..PORT_CHECKS {
             let refused = clients.is_refused(peer, &member);
-            match timeout(self.times.rpc_timeout, refused).await {
+            match timeout(self.times.patience(), refused).await {
                 Ok(false) => sleep(PORT_CHECK_INTERVAL).await,
                 refused => return refused.is_ok(),
             }

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use raft_store::audit::Auditor;
 use raft_store::identity::{ClusterBinding, ClusterState};
+use raft_store::mutant::{self, Mutant};
 use raft_store::replica::{Clock, Replica};
 use raft_store::runtime::within;
 use raft_store::state_machine::{Raft, StateMachine, run_blocking};
@@ -18,12 +20,14 @@ use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
     BootstrapError, Capabilities, Cluster, Inner, Setup, View, hello_loop, join, leader_watch,
-    leadership, lost_clusters, membership, peer_timeout, peer_watch, raft_config,
+    leadership, lost_clusters, membership, peer_timeout, peer_watch, progress, raft_config,
+    view_loop,
 };
+use crate::config::{DISTANCE_MAX, Times, stretch};
 use crate::exit::{Exit, ExitError};
 use crate::http_client::describe;
 use crate::peers::candidate_filter::CandidateFilter;
-use crate::peers::link::Clients;
+use crate::peers::link::{Clients, Links};
 use crate::peers::peer_table::PeerTable;
 use crate::peers::pins::{self, PinSet};
 
@@ -56,12 +60,12 @@ impl Cluster {
             transport: Arc::clone(&transport),
             boot: data_dir.boot(),
             peers: peers.clone(),
-            rpc_timeout: times.rpc_timeout,
+            heartbeat: times.heartbeat,
             urgent: watch::Sender::default(),
         };
         let pins = PinSet::new(pins::Pins::new());
         let inner = Arc::new(Inner {
-            candidate_filter: CandidateFilter::new(peers.clone(), peer_timeout(&times)),
+            candidate_filter: CandidateFilter::new(peers.clone(), listening_time(&times)),
             clients,
             data_dir,
             times,
@@ -81,9 +85,10 @@ impl Cluster {
             transfer: Mutex::default(),
             exit_error: watch::Sender::new(None),
             append_at: Mutex::new(Instant::now()),
-            appending: tokio::sync::Mutex::default(),
+            appending: tokio::sync::Semaphore::new(1),
             old_nodes: Mutex::default(),
             leads_since: Mutex::default(),
+            asker: Mutex::default(),
             sequence: Mutex::default(),
             tasks: Mutex::new(JoinSet::new()),
         });
@@ -158,18 +163,18 @@ impl Cluster {
         let (log, machine) = run_blocking(|| {
             let log = inner.data_dir.open_store(&auditor)?;
             let machine = StateMachine::open(log.clone())
-                .map_err(|error| leadership::storage_error(error.to_string()))?;
+                .map_err(|error| view_loop::storage_error(error.to_string()))?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();
         let whole = reader.with_whole_log(&log);
-        let (whole, _) = whole.map_err(|error| leadership::storage_error(error.to_string()))?;
-        let network = inner.clients.clone();
+        let (whole, _) = whole.map_err(|error| view_loop::storage_error(error.to_string()))?;
+        let network = Links(inner.clients.clone(), log.clone());
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
             .map_err(|fatal| {
                 let stopped = || ExitError::new(Exit::Damaged, "Raft did not start");
-                leadership::exit_error(&fatal).unwrap_or_else(stopped)
+                view_loop::exit_error(&fatal).unwrap_or_else(stopped)
             })?;
         let clock = Clock::clone(&inner.clock);
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
@@ -190,10 +195,18 @@ impl Cluster {
         if inner.raft_node.set(Arc::clone(&raft_node)).is_err() {
             return Ok(()); // impossible: `bootstrapping` is locked
         }
-        inner.spawn(leadership::watch(Arc::clone(inner), Arc::clone(&raft_node)));
+        inner.spawn(view_loop::run(Arc::clone(inner), Arc::clone(&raft_node)));
         inner.spawn(hello_loop::run(Arc::clone(inner), Arc::clone(&raft_node)));
         inner.spawn(leadership::run(self.clone(), Arc::clone(&raft_node)));
         inner.spawn(leader_watch::run(Arc::clone(inner), Arc::clone(&raft_node)));
+        inner.spawn(leader_watch::beat(
+            Arc::clone(inner),
+            Arc::clone(&raft_node),
+        ));
+        inner.spawn(progress::keep_busy(
+            Arc::clone(inner),
+            Arc::clone(&raft_node),
+        ));
         inner.spawn(peer_watch::run(Arc::clone(inner)));
         inner.spawn(lost_clusters::run(self.clone(), Arc::clone(&raft_node)));
         inner.spawn(membership::run(self.clone(), raft_node));
@@ -214,6 +227,14 @@ impl Cluster {
             }
             Some(_) | None => Ok(()),
         }
+    }
+}
+
+/// Returns how long a started node listens before it votes. It knows no distance yet, and a first hello needs three round trips.
+fn listening_time(times: &Times) -> Duration {
+    match mutant::active(Mutant::ListensTooShort) {
+        true => peer_timeout(times),
+        false => stretch(peer_timeout(times), 2, DISTANCE_MAX),
     }
 }
 

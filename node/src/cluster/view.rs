@@ -1,14 +1,18 @@
 //! What a node knows of its cluster, for forwarding, health, metrics and `quorate status`.
 
+#[cfg(test)]
+pub(super) mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft_store::member::Member;
+use raft_store::mutant::{self, Mutant};
 use raft_store::state::{NodeRecord, NodeStatus};
 use tokio::time::Instant;
 
 use super::{Capabilities, StateCheck, peer_timeout, shares};
-use crate::config::Times;
+use crate::config::{Times, stretch};
 use crate::peers::peer_table::PeerState;
 
 /// What this node knows of its cluster now. It may be old, so it never permits a signature.
@@ -43,6 +47,10 @@ pub struct View {
     pub unreachable: BTreeSet<u64>,
     /// The members that have sent no hello for so long that the others know it too.
     pub silent: BTreeSet<u64>,
+    /// The members that answer, but do not store and apply entries in time. This node can be one of them.
+    pub stuck: BTreeMap<u64, Stuck>,
+    /// How long the oldest entry has waited to be stored or applied on this node.
+    pub delay: Duration,
     /// The members that vote in the last committed membership; empty until this node knows one.
     pub committed_voters: BTreeSet<u64>,
     /// Whether this node has the same state as the other voters.
@@ -55,7 +63,37 @@ pub struct View {
     pub acked_at: BTreeMap<u64, Instant>,
 }
 
+/// Why a node is stuck.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Stuck {
+    /// Its disk or its audit file hangs.
+    Disk,
+    /// It has not applied entries that the leader added a while ago.
+    Behind,
+}
+
 impl View {
+    /// Returns a time that is meant for a local network, plus some round trips to the farthest member.
+    pub(crate) fn stretch(&self, time: Duration, trips: u32) -> Duration {
+        let distance = self.peers.values().map(PeerState::distance).max();
+        stretch(time, trips, distance.unwrap_or_default())
+    }
+
+    /// Returns whether this node is stuck.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.me.is_some_and(|me| self.stuck.contains_key(&me))
+    }
+
+    /// Returns whether this node is too slow to lead. That is a little more than a second, and no reason for an alarm.
+    pub(super) fn hangs(&self, times: &Times) -> bool {
+        let limit = times.election_max.saturating_mul(2);
+        self.delay > limit.saturating_add(times.heartbeat)
+    }
+
+    pub(super) fn is_only_voter(&self) -> bool {
+        self.voters.len() == 1 && self.me.is_some_and(|me| self.voters.contains(&me))
+    }
+
     /// Returns whether this node will be removed, or was removed.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
@@ -69,7 +107,7 @@ impl View {
     pub fn followed_leader(&self, times: &Times) -> Option<u64> {
         let leader = self.leader?;
         let is_followed = if self.me == Some(leader) {
-            let limit = times.election_max.saturating_mul(2);
+            let limit = self.stretch(times.election_max.saturating_mul(2), 4);
             // The only voter is a majority, and nobody acknowledges its heartbeats.
             self.voters.len() == 1 || self.quorum_ack_at.is_some_and(|at| at.elapsed() < limit)
         } else {
@@ -80,20 +118,31 @@ impl View {
         is_followed.then_some(leader)
     }
 
-    /// Returns how many voters may fail while the others keep signing: a majority must respond and trust each
-    /// other, and they must have each key, or enough shares of it. `own` is what this node can do. Returns `None`
-    /// if this node reaches no majority.
+    /// Returns how many voters may fail while the others keep signing. There must be a leader. A majority must store entries, reach and trust
+    /// each other, and have each key, or enough shares of it. `own` is what this node can do. Returns `None` if no
+    /// majority responds.
     #[must_use]
     pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
-        let responding = self.responding(own, times);
-        let majority = self.majority()?;
-        let spare = responding.len().checked_sub(majority)?;
-        let ids: BTreeSet<u64> = self.responding_voters(times).collect();
-        let trusting = |id: &u64| self.trusted_by(*id).intersection(&ids).count();
-        let fewest = ids.iter().map(trusting).min().unwrap_or_default();
-        let spare = spare.min(fewest.saturating_sub(majority));
+        let (mut working, majority) = (self.responding(own, times), self.majority()?);
+        working.len().checked_sub(majority)?;
+        working
+            .retain(|id, _| self.followed_leader(times).is_some() && !self.stuck.contains_key(id));
+        let partners = |id: u64, among: &BTreeMap<u64, Capabilities>| {
+            let is_linked = |other: u64| {
+                (self.reaches(id, other) && self.reaches(other, id))
+                    || mutant::active(Mutant::ReachNotChecked)
+            };
+            let trusted = self.trusted_by(id).into_iter();
+            trusted
+                .filter(|other| among.contains_key(other) && is_linked(*other))
+                .count()
+        };
+        let all = working.clone();
+        working.retain(|id, _| partners(*id, &all) >= majority);
+        let fewest = working.keys().map(|id| partners(*id, &working)).min();
+        let spare = fewest.unwrap_or_default().saturating_sub(majority);
         let keys = own.can_sign.keys();
-        let for_keys = keys.map(|key| shares::spare(key, &responding).unwrap_or_default());
+        let for_keys = keys.map(|key| shares::spare(key, &working).unwrap_or_default());
         Some(for_keys.fold(spare, usize::min))
     }
 
@@ -110,7 +159,7 @@ impl View {
         self.responding_voters(times).filter_map(node).collect()
     }
 
-    fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
+    pub(crate) fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
         let runs = |peer: &PeerState| responds(peer, times) && peer.running_boot().is_some();
         let voters = self.voters.iter().copied();
         voters.filter(move |id| self.me == Some(*id) || self.peers.get(id).is_some_and(runs))
@@ -149,7 +198,10 @@ impl View {
     pub(super) fn alive(&self, timeout: Duration) -> BTreeMap<u64, Capabilities> {
         let peers = self.peers.iter().filter(|(id, _)| self.voters.contains(id));
         let peers = peers.filter(|(_, peer)| !peer.has_ended());
-        let alive = peers.filter(|(_, peer)| peer.age().is_some_and(|age| age < timeout));
+        let alive = peers.filter(|(_, peer)| {
+            let limit = stretch(timeout, 1, peer.distance());
+            peer.age().is_some_and(|age| age < limit)
+        });
         let capabilities = alive.filter_map(|(id, peer)| {
             let mut capabilities = Capabilities::of(peer.hello.as_ref()?);
             capabilities.reached_by = self.reached_by(*id);
@@ -158,20 +210,24 @@ impl View {
         capabilities.collect()
     }
 
-    /// Returns the voters that can reach a node, as far as this node knows. A silent voter cannot
-    /// say that, so it counts if the node can reach the voter.
-    pub(super) fn reached_by(&self, node: u64) -> BTreeSet<u64> {
-        let reaches = |from: u64, to: u64| match self.peers.get(&from) {
+    /// Returns whether the hellos of one node get an answer from another, as far as this node knows.
+    pub(crate) fn reaches(&self, from: u64, to: u64) -> bool {
+        match self.peers.get(&from) {
             Some(peer) => {
                 let hello = peer.trusted_hello();
                 hello.is_none_or(|hello| !hello.unreachable.contains(&to))
             }
             None => !self.unreachable.contains(&to),
-        };
+        }
+    }
+
+    /// Returns the voters that can reach a node, as far as this node knows. A silent voter cannot
+    /// say that, so it counts if the node can reach the voter.
+    pub(crate) fn reached_by(&self, node: u64) -> BTreeSet<u64> {
         let voters = self.voters.iter().copied();
         let reached_by = voters.filter(|id| match self.silent.contains(id) {
-            true => reaches(node, *id),
-            false => reaches(*id, node),
+            true => self.reaches(node, *id),
+            false => self.reaches(*id, node),
         });
         reached_by.collect()
     }
@@ -194,7 +250,9 @@ impl View {
         successors.retain(|id, _| {
             // A hello is not enough: the last one of the previous leader may be younger than this leadership.
             let acked_at = self.acked_at.get(id);
-            let follows = acked_at.is_some_and(|at| at.elapsed() < times.election_max);
+            let limit = self.stretch(times.election_max, 3);
+            let follows =
+                acked_at.is_some_and(|at| at.elapsed() < limit) && !self.stuck.contains_key(id);
             follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
         });
         successors
@@ -205,136 +263,4 @@ impl View {
 pub(crate) fn responds(peer: &PeerState, times: &Times) -> bool {
     let limit = times.hello_interval.saturating_mul(4);
     peer.age().is_some_and(|age| age < limit)
-}
-
-#[cfg(test)]
-mod tests {
-    use raft_store::codec;
-    use raft_store::data_dir::PeerRecords;
-    use raft_store::hello::Boot;
-    use tezos::PublicKeyHash;
-
-    use super::*;
-    use crate::peers::candidate_filter::tests::{hello, id};
-    use crate::peers::peer_table::{NumberedHello, PeerTable, TRUSTED_TAG};
-    use crate::peers::transport::Peer;
-    use crate::peers::trust::PeerTrust;
-
-    fn key() -> PublicKeyHash {
-        PublicKeyHash::from_bytes(&[0; 21]).unwrap()
-    }
-
-    /// Returns a peer that has just sent a hello, and can sign.
-    fn peer(unreachable: &[u64]) -> PeerState {
-        peer_with(unreachable, BTreeMap::new())
-    }
-
-    fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
-        let mut hello = hello(2, id(1, 1), id(1, 1));
-        hello.more = more;
-        hello.unreachable = unreachable.iter().copied().collect();
-        hello.can_sign = [(key(), true)].into();
-        let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
-        let key = hello.fingerprint;
-        let numbered = NumberedHello { sequence: 1, hello };
-        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
-        table.record_exchange(2, String::new(), PeerTrust::Trusted, Duration::ZERO);
-        table.all().remove(&2).unwrap()
-    }
-
-    #[test]
-    fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
-        let now = peer(&[]).running_boot().unwrap();
-        let before = Boot { counter: 0, ..now };
-        for (trusted, may_fail, after_stop) in [(before, 0, 0), (now, 1, 2)] {
-            let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
-            let third = peer_with(&[], [(TRUSTED_TAG, boots)].into());
-            let view = View {
-                me: Some(1),
-                voters: [1, 2, 3].into(),
-                peers: [(2, peer(&[])), (3, third)].into(),
-                acked_at: [(2, Instant::now()), (3, Instant::now())].into(),
-                ..View::default()
-            };
-            let times = Times {
-                hello_interval: Duration::from_secs(600),
-                election_max: Duration::from_secs(600),
-                ..Times::default()
-            };
-            assert_eq!(
-                view.may_fail(&Capabilities::default(), &times),
-                Some(may_fail)
-            );
-            assert_eq!(view.successors(&times, true).len(), after_stop);
-            assert_eq!(view.successors(&times, false).len(), 2);
-        }
-    }
-
-    #[test]
-    fn a_leader_that_no_majority_follows_is_none() {
-        let mut view = View {
-            me: Some(1),
-            leader: Some(2),
-            voters: (1..=5).collect(),
-            silent: [3, 4, 5].into(),
-            peers: [(2, peer(&[]))].into(),
-            ..View::default()
-        };
-        let times = Times::default();
-        assert_eq!(view.followed_leader(&times), Some(2));
-        view.peers = [(2, peer(&[3, 4, 5]))].into();
-        assert_eq!(view.followed_leader(&times), None);
-        // This node is left alone, and still has the last leader: itself.
-        view.leader = Some(1);
-        assert_eq!(view.followed_leader(&times), None);
-        view.quorum_ack_at = Some(Instant::now());
-        assert_eq!(view.followed_leader(&times), Some(1));
-    }
-
-    #[test]
-    fn nodes_may_fail_if_others_respond_and_have_the_keys() {
-        let mut view = View {
-            me: Some(1),
-            voters: [1, 2, 3].into(),
-            peers: [(2, peer(&[])), (3, peer(&[]))].into(),
-            ..View::default()
-        };
-        let times = Times::default();
-        let may_fail = |view: &View, has_key| {
-            let own = Capabilities {
-                can_sign: [(key(), has_key)].into(),
-                ..Capabilities::default()
-            };
-            view.may_fail(&own, &times)
-        };
-        assert_eq!(may_fail(&view, false), Some(1));
-        let long_ago = Instant::now().checked_sub(Duration::from_secs(10));
-        view.peers.get_mut(&3).unwrap().hello_at = long_ago;
-        assert_eq!(may_fail(&view, true), Some(0));
-        view.peers.clear();
-        assert_eq!(may_fail(&view, true), None);
-    }
-
-    #[test]
-    fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
-        let leaving = NodeRecord {
-            member: Member::default(),
-            status: NodeStatus::Leaving,
-        };
-        let mut view = View {
-            me: Some(4),
-            nodes: [(4, leaving)].into(),
-            committed_voters: [1].into(),
-            voters: [1, 4].into(),
-            ..View::default()
-        };
-        assert!(!view.has_left(), "the next membership needs it");
-        view.voters = [1].into();
-        assert!(view.has_left());
-        view.committed_voters = [4].into();
-        assert!(
-            !view.has_left(),
-            "the next membership may never be committed"
-        );
-    }
 }

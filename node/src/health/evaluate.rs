@@ -41,7 +41,7 @@ pub enum Check {
     Voter,
     /// It is not shutting down.
     Serving,
-    /// The disk is not full.
+    /// The disk is not full, and the node stores and applies entries in time.
     Store,
     /// There is a leader, or there was one until a moment ago. One election does not fail this.
     Leader,
@@ -111,7 +111,8 @@ impl HealthEvaluator {
     pub fn evaluate(&mut self, facts: &Facts, now: Instant) -> Health {
         let leader = facts.view.followed_leader(&self.times);
         let role = role(facts.view.me, leader);
-        if leader.is_some() {
+        // A follower must also be able to forward.
+        if leader.is_some_and(|leader| !facts.view.unreachable.contains(&leader)) {
             self.last_led = Some(now);
         }
         let can_sign = facts.keys_usable() > 0 || facts.capabilities.can_sign.is_empty();
@@ -121,7 +122,7 @@ impl HealthEvaluator {
                 .me
                 .is_some_and(|me| facts.view.voters.contains(&me)),
             Check::Serving => !facts.capabilities.draining,
-            Check::Store => facts.capabilities.disk != DiskHealth::Full,
+            Check::Store => facts.capabilities.disk != DiskHealth::Full && !facts.view.is_stuck(),
             Check::Leader => self
                 .last_led
                 .is_some_and(|at| now.saturating_duration_since(at) < self.times.no_leader_grace),

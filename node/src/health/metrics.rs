@@ -138,7 +138,7 @@ fn encode_raft(encoder: &mut DescriptorEncoder<'_>, view: &View, health: &Health
         of_peers(view, age),
     )?;
     let help = "Time from the last hello to this peer until its reply, -1 if there was none";
-    let round_trip = |peer: &PeerState| peer.round_trip.map_or(-1.0, |time| time.as_secs_f64());
+    let round_trip = |peer: &PeerState| peer.last_trip().map_or(-1.0, |time| time.as_secs_f64());
     family(
         encoder,
         "raft_peer_round_trip_seconds",
@@ -169,7 +169,7 @@ fn encode_clocks(encoder: &mut DescriptorEncoder<'_>, view: &View) -> fmt::Resul
 /// hello took half a round trip.
 fn clock_offset(peer: &PeerState, now: Duration) -> Option<f64> {
     let sent_at = peer.hello.as_ref()?.clock;
-    let on_the_way = peer.round_trip.unwrap_or_default().div_f64(2.0);
+    let on_the_way = peer.last_trip().unwrap_or_default().div_f64(2.0);
     let theirs = sent_at
         .saturating_add(on_the_way)
         .saturating_add(peer.age()?);
@@ -277,7 +277,7 @@ mod tests {
         assert_eq!(clock_offset(&peer, Duration::ZERO), None);
         peer.hello = Some(hello);
         peer.hello_at = Some(Instant::now());
-        peer.round_trip = Some(Duration::from_secs(2));
+        peer.round_trips = [Duration::from_secs(2)].into();
         advance(Duration::from_secs(3)).await;
         let offset = |now| clock_offset(&peer, Duration::from_secs(now));
         assert_eq!(offset(104), Some(0.0));

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -12,6 +11,7 @@ use parking_lot::Mutex;
 use raft_store::codec::MAX_FRAME;
 use raft_store::runtime::within;
 use rustix::net::sockopt;
+use socket2::SockRef;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter, split,
 };
@@ -45,6 +45,8 @@ pub(super) fn set_options(tcp: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(tcp, KEEPALIVE)?;
     sockopt::set_tcp_keepintvl(tcp, KEEPALIVE)?;
     sockopt::set_tcp_user_timeout(tcp, dead_after)?;
+    // Otherwise the pause doubles after each lost packet, and outlasts the outage. Not every kernel has it.
+    SockRef::from(tcp).set_tcp_thin_linear_timeouts(true).ok();
     Ok(())
 }
 
@@ -62,10 +64,8 @@ pub(super) struct Connection {
 struct Sent {
     /// The calls that were sent, by the id of their frame.
     calls: Mutex<BTreeMap<u32, oneshot::Sender<Response>>>,
-    /// The number of responses so far.
-    responses: AtomicU64,
-    /// Whether a caller gave up while nothing came.
-    is_stalled: AtomicBool,
+    /// When the first call after the last response was sent.
+    waits_since: Mutex<Option<Instant>>,
 }
 
 /// A request that waits for its response.
@@ -73,20 +73,6 @@ struct Sent {
 struct Call {
     request: PeerRequest,
     response: oneshot::Sender<Response>,
-}
-
-/// A call without a response. If nothing else came since, the other machine may be gone.
-struct Waiting<'a> {
-    sent: &'a Sent,
-    responses: u64,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        if self.sent.responses.load(Ordering::Relaxed) == self.responses {
-            self.sent.is_stalled.store(true, Ordering::Relaxed);
-        }
-    }
 }
 
 impl Connection {
@@ -103,10 +89,13 @@ impl Connection {
         }
     }
 
-    /// Returns whether the next request may use this connection. Requests that wait for a response keep
-    /// the connection open.
+    /// Returns whether the next request may use this connection.
+    ///
+    /// **Invariant:** a slow response closes no connection, because a new one needs two more round trips. Only
+    /// [`DEAD_AFTER`] without any response does: a proxy hides from the kernel that the peer is gone.
     pub(super) fn is_usable(&self) -> bool {
-        !self.calls.is_closed() && !self.sent.is_stalled.load(Ordering::Relaxed)
+        let since = *self.sent.waits_since.lock();
+        !self.calls.is_closed() && since.is_none_or(|since| since.elapsed() < DEAD_AFTER)
     }
 
     /// Sends a request and waits for the response.
@@ -115,10 +104,6 @@ impl Connection {
         if self.calls.send(Call { request, response }).is_err() {
             return Err(CallError::NotHandled(CLOSED.to_owned()));
         }
-        let _waiting = Waiting {
-            sent: &self.sent,
-            responses: self.sent.responses.load(Ordering::Relaxed),
-        };
         match timeout_at(deadline, received).await {
             Ok(Ok(response)) => response,
             Ok(Err(_dropped)) => Err(CallError::Unknown(CLOSED.to_owned())),
@@ -165,6 +150,7 @@ async fn send(
                 .next()
                 .ok_or_else(|| io::Error::other("no id is left"))?;
             sent.calls.lock().insert(id, response);
+            sent.waits_since.lock().get_or_insert_with(Instant::now);
             write_request(&mut writer, id, request.kind, &request.message).await?;
         }
         if calls.is_empty() {
@@ -179,7 +165,7 @@ async fn receive(reader: impl AsyncRead + Unpin, sent: &Sent) -> io::Result<()> 
     loop {
         let head = Head::read(&mut reader).await?;
         let response = head.response(&mut reader).await?;
-        sent.responses.fetch_add(1, Ordering::Relaxed);
+        *sent.waits_since.lock() = None;
         let caller = sent.calls.lock().remove(&head.id);
         if let Some(caller) = caller {
             caller.send(response).ok();
@@ -297,6 +283,9 @@ mod tests {
         assert!(call(vec![2]).now_or_never().is_none());
         let head = timeout(limit, Head::read(&mut server)).await.unwrap();
         assert_eq!(head.unwrap().length, 1);
-        assert!(!connection.is_usable(), "the other end may be gone");
+        assert!(connection.is_usable(), "the other end may only be slow");
+        tokio::time::pause();
+        tokio::time::advance(DEAD_AFTER).await;
+        assert!(!connection.is_usable(), "it may be gone, behind a proxy");
     }
 }

@@ -1,29 +1,32 @@
 //! Sends requests to trusted peers, and Raft's messages through openraft's network traits.
 
+mod appending;
+
 use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{Stream, StreamExt as _, unfold};
+use futures_util::stream::{Stream, StreamExt as _};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, stream_append_sequential};
+use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use raft_store::codec::{self, Request, Response};
+use raft_store::database::Log;
 use raft_store::hello::Boot;
 use raft_store::member::Member;
-use raft_store::types::{Types, Vote};
+use raft_store::mutant::{self, Mutant};
+use raft_store::types::{LogId, Types, Vote};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
 
-use super::peer_table::PeerTable;
+use super::peer_table::{PeerState, PeerTable};
 use super::transport::{CallError, PeerMessage, PeerRequest, RequestKind, Transport};
 
 /// How long it may take to send and install a snapshot.
@@ -31,10 +34,6 @@ pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size of the largest snapshot message: 256 MiB.
 pub const SNAPSHOT_MAX: usize = 256 << 20;
-
-/// How long a message that only announces a commit may wait. The followers apply the entry that much
-/// later.
-const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(5);
 
 /// A response to one message of a stream.
 type Appended = Result<StreamAppendResult<Types>, RPCError<Types>>;
@@ -48,9 +47,8 @@ pub struct Clients {
     pub boot: Boot,
     /// Which peers are trusted.
     pub peers: PeerTable,
-    /// The minimum time for any message of Raft. Openraft allows one heartbeat for a batch of
-    /// entries, which a follower with a slow disk would miss every time.
-    pub rpc_timeout: Duration,
+    /// The interval of heartbeats.
+    pub heartbeat: Duration,
     /// The index of the last entry whose commit must be announced without a delay.
     pub urgent: watch::Sender<u64>,
 }
@@ -113,12 +111,17 @@ impl Clients {
     }
 }
 
-impl RaftNetworkFactory<Types> for Clients {
+/// Creates the links of a node that has this log.
+#[derive(Debug)]
+pub struct Links(pub Clients, pub Log);
+
+impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Link {
         Link {
-            clients: self.clone(),
+            clients: self.0.clone(),
+            log: self.1.clone(),
             target,
             member: node.clone(),
         }
@@ -129,6 +132,7 @@ impl RaftNetworkFactory<Types> for Clients {
 #[derive(Clone, Debug)]
 pub struct Link {
     clients: Clients,
+    log: Log,
     target: u64,
     member: Member,
 }
@@ -136,8 +140,42 @@ pub struct Link {
 impl Link {
     async fn call(&self, request: &Request, ttl: Duration) -> Result<Response, RPCError<Types>> {
         let body = codec::encode_form(request).map_err(|error| network_error(&error))?;
-        self.send(RequestKind::Raft, body, ttl.max(self.clients.rpc_timeout))
-            .await
+        self.send(RequestKind::Raft, body, ttl).await
+    }
+
+    /// Sends entries, and records what the peer acknowledges.
+    ///
+    /// **Invariant:** openraft sees no conflict at an acknowledged entry. It would end this leader for that, although
+    /// the peer is the one that has lost data.
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        ttl: Duration,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let (vote, before, last) = (request.vote, request.prev_log_id, last_of(&request));
+        let (peers, target) = (&self.clients.peers, self.target);
+        let known = peers.read(target, |peer| peer.acked_to(vote).max(voted(peer, vote)));
+        let Response::Append(response) = self.call(&Request::Append(request), ttl).await? else {
+            return Err(self.wrong_response());
+        };
+        let acked = match &response {
+            AppendEntriesResponse::Success => last,
+            AppendEntriesResponse::PartialSuccess(upto) => *upto,
+            AppendEntriesResponse::Conflict
+                if before <= known && !mutant::active(Mutant::LostEntryPassedOn) =>
+            {
+                let sign = "it lacks an entry that it has acknowledged";
+                if let Some(boot) = peers.read(target, PeerState::running_boot) {
+                    peers.record_restore(target, boot, sign);
+                }
+                return Err(network_error(&io::Error::other(sign)));
+            }
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
+        };
+        if let Some(acked) = acked {
+            peers.acknowledged(target, vote, acked);
+        }
+        Ok(response)
     }
 
     async fn send(
@@ -167,36 +205,16 @@ fn network_error(error: &(impl Error + 'static)) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(error))
 }
 
-/// Lets a message that only announces a commit wait for the next entries, because their message
-/// announces it too. It does not wait if an entry is `urgent`.
-fn join_announcements<S>(
-    requests: S,
-    urgent: watch::Receiver<u64>,
-) -> BoxStream<'static, AppendEntriesRequest<Types>>
-where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
-{
-    let start = (requests.fuse(), urgent, 0);
-    Box::pin(unfold(
-        start,
-        async |(mut requests, mut urgent, announced)| {
-            let mut request = requests.next().await?;
-            let until = Instant::now().checked_add(ANNOUNCEMENT_DELAY)?;
-            while request.entries.is_empty() {
-                request = tokio::select! {
-                    biased;
-                    next = requests.next() => match next {
-                        Some(next) => next,
-                        None => break,
-                    },
-                    _ = urgent.wait_for(|index| *index > announced) => break,
-                    () = sleep_until(until) => break,
-                };
-            }
-            let announced = request.leader_commit.map_or(announced, |id| id.index);
-            Some((request, (requests, urgent, announced)))
-        },
-    ))
+/// Returns the entry that a peer has last, once it has stored a message.
+fn last_of(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    let last = request.entries.last().map(|entry| entry.log_id);
+    last.or(request.prev_log_id)
+}
+
+/// Returns where the log of a peer ended when it voted for the leader with this vote.
+fn voted(peer: &PeerState, vote: Vote) -> Option<LogId> {
+    let (term, last) = peer.voted?;
+    (term == vote.leader_id.term).then_some(last)
 }
 
 impl RaftNetworkV2<Types> for Link {
@@ -210,8 +228,8 @@ impl RaftNetworkV2<Types> for Link {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let requests = join_announcements(requests, self.clients.urgent.subscribe());
-        stream_append_sequential(self, requests, option)
+        let responses = appending::send(self.clone(), requests.boxed(), option.hard_ttl());
+        Box::pin(async { Ok(responses) })
     }
 
     async fn append_entries(
@@ -219,20 +237,7 @@ impl RaftNetworkV2<Types> for Link {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (vote, last) = (rpc.vote, rpc.entries.last().map(|entry| entry.log_id));
-        let request = Request::Append(rpc);
-        let Response::Append(response) = self.call(&request, option.hard_ttl()).await? else {
-            return Err(self.wrong_response());
-        };
-        let acked = match &response {
-            AppendEntriesResponse::Success => last,
-            AppendEntriesResponse::PartialSuccess(upto) => last.and(*upto),
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
-        };
-        if let Some(acked) = acked {
-            self.clients.peers.acknowledged(self.target, vote, acked);
-        }
-        Ok(response)
+        self.append(rpc, option.hard_ttl()).await
     }
 
     async fn vote(
@@ -240,10 +245,20 @@ impl RaftNetworkV2<Types> for Link {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (term, own) = (rpc.vote.leader_id.term, rpc.last_log_id);
         let Response::Vote(response) = self.call(&Request::Vote(rpc), option.hard_ttl()).await?
         else {
             return Err(self.wrong_response());
         };
+        // Of two logs that end in one term, the longer one has all entries of the other.
+        let is_own =
+            |last: &LogId| own.is_some_and(|own| own.leader_id == last.leader_id && *last <= own);
+        if let Some(last) = response
+            .last_log_id
+            .filter(|last| response.vote_granted && is_own(last))
+        {
+            self.clients.peers.voted(self.target, term, last);
+        }
         Ok(response)
     }
 
@@ -268,6 +283,7 @@ impl RaftNetworkV2<Types> for Link {
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let SnapshotOf::<Types, _> { meta, snapshot } = snapshot;
+        let last = meta.last_log_id;
         let request = Request::Snapshot {
             vote,
             meta,
@@ -294,6 +310,9 @@ impl RaftNetworkV2<Types> for Link {
                 let Response::Snapshot(response) = response? else {
                     return Err(self.wrong_response().into());
                 };
+                if let Some(last) = last.filter(|_| response.vote == vote) {
+                    self.clients.peers.acknowledged(self.target, vote, last);
+                }
                 Ok(response)
             }
         }

@@ -11,6 +11,8 @@
 
 mod peer_state;
 mod silence;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -120,6 +122,9 @@ impl PeerTable {
         if let Err(reason) = check_identity(peer, cluster, hello) {
             return PeerTrust::Foreign(reason);
         }
+        if let Some((_, reason)) = state.restored.as_ref().filter(|it| it.0 == hello.boot) {
+            return PeerTrust::RolledBack(reason.clone());
+        }
         if let Some(reason) = state.duplicate(hello.boot, self.0.timeout) {
             return PeerTrust::Duplicate(reason);
         }
@@ -172,8 +177,29 @@ impl PeerTable {
     pub fn acknowledged(&self, peer: u64, vote: Vote, last: LogId) {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
-        let before = state.acked.filter(|(before, _)| *before == vote);
-        state.acked = Some((vote, before.map_or(last, |(_, before)| before.max(last))));
+        state.acked = state.acked_to(vote).max(Some(last)).map(|id| (vote, id));
+    }
+
+    /// Records that a peer has voted for this node in `term`, with a log that this node has too.
+    pub(super) fn voted(&self, peer: u64, term: u64, last: LogId) {
+        self.0.peers.lock().entry(peer).or_default().voted = Some((term, last));
+    }
+
+    /// Never trusts this boot of a peer again. A process loses nothing, unless its machine was restored with its
+    /// memory.
+    pub(crate) fn record_restore(&self, peer: u64, boot: Boot, sign: &str) {
+        let reason = format!("{sign}: its machine was restored from a snapshot");
+        let mut peers = self.0.peers.lock();
+        let state = peers.entry(peer).or_default();
+        state.distrust(boot, &reason);
+        state.restored = Some((boot, reason));
+        drop(peers);
+        self.0.changes.send_replace(());
+    }
+
+    /// Reads what is known of a peer.
+    pub(crate) fn read<T>(&self, peer: u64, read: impl FnOnce(&PeerState) -> T) -> T {
+        read(self.0.peers.lock().entry(peer).or_default())
     }
 
     /// Returns why this node accepts no message from this boot of a peer, if it does not.
@@ -277,7 +303,7 @@ impl PeerTable {
     ) -> bool {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
-        state.round_trip = Some(round_trip);
+        state.record_round_trip(round_trip);
         state.address = Some(address);
         state.call_error = None;
         let before = state.reported.take();
@@ -341,48 +367,4 @@ fn check_identity(peer: Peer, cluster: [u8; 16], hello: &Hello) -> Result<(), St
         ));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::peers::candidate_filter::tests::{hello, id};
-
-    #[test]
-    fn a_peer_that_moved_is_found_through_another_peer() {
-        let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
-        let mut hello = hello(2, id(1, 5), id(1, 5));
-        hello.peer_addresses = [(3, "new:7101".to_owned())].into();
-        let key = hello.fingerprint;
-        let numbered = NumberedHello { sequence: 1, hello };
-        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
-        let member = Member {
-            address: "old:7101".to_owned(),
-            ..Member::default()
-        };
-        let possible = table.possible_addresses(3, &member);
-        assert_eq!(possible, ["old:7101", "new:7101"]);
-        let round_trip = Duration::ZERO;
-        table.record_exchange(3, "new:7101".to_owned(), PeerTrust::Trusted, round_trip);
-        assert_eq!(table.address(3).as_deref(), Some("new:7101"));
-    }
-
-    #[test]
-    fn a_hello_from_before_a_restart_is_no_sign_of_lost_data_r11() {
-        let records = PeerRecords::default();
-        let boots = |table: &PeerTable, (sequence, committed)| {
-            let hello = hello(2, committed, committed);
-            let key = hello.fingerprint;
-            let numbered = NumberedHello { sequence, hello };
-            table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None)
-        };
-        let (early, late) = ((1, id(1, 5)), (2, id(1, 6)));
-        let before = PeerTable::new(records.clone(), Duration::ZERO);
-        assert_eq!(boots(&before, late), PeerTrust::Trusted);
-        let restarted = PeerTable::new(records, Duration::ZERO);
-        let trust = boots(&restarted, early);
-        assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
-        assert!(!restarted.is_trusted(2));
-        assert_eq!(boots(&restarted, late), PeerTrust::Trusted);
-    }
 }

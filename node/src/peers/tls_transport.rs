@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use raft_store::member::{Fingerprint, Member};
 use raft_store::runtime;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use socket2::SockRef;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -26,7 +28,8 @@ use super::guests::SharedHost;
 use super::pins::PinSet;
 use super::tls::{OwnKey, any_client_config, client_config, strangers_client_config};
 use super::transport::{
-    CallError, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
+    CallError, PACKET_MAX, PeerMessage, PeerRequest, PeerService, RequestKind, Transport,
+    TransportError,
 };
 
 /// The peer port of this node, and one client for each peer.
@@ -162,7 +165,13 @@ impl PeerClient {
             .map_err(|_elapsed| "it took too long to connect".to_owned())
             .flatten()
             .map_err(CallError::NotHandled)?;
-        connection.call(request, deadline).await
+        let is_hello = request.kind == RequestKind::Hello;
+        let response = connection.call(request, deadline).await;
+        if is_hello && response.is_ok() {
+            // Now, so that the first request to a new leader does not wait two round trips for it.
+            drop(self.connection(&self.forwarded));
+        }
+        response
     }
 
     /// Returns the open connection, or opens one.
@@ -178,9 +187,7 @@ impl PeerClient {
         let (tls, members) = (Arc::clone(&self.tls), self.members.clone());
         let address = self.address.clone();
         let connecting = async move {
-            let connected = timeout(HANDSHAKE_TIMEOUT, connect(tls, &address, &members)).await;
-            let connected = connected
-                .unwrap_or_else(|_elapsed| Err(io::Error::other("it took too long to connect")));
+            let connected = connect(tls, &address, &members, HANDSHAKE_TIMEOUT).await;
             connected
                 .map(Connection::open)
                 .map_err(|error| describe(&error))
@@ -207,24 +214,43 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// Connects to the member at `address`. Adds all addresses of its name to `members`.
+/// Connects to the member at `address`. Adds all addresses of its name to `members`. TCP gets the time `limit`, and
+/// TLS then gets [`HANDSHAKE_TIMEOUT`].
 async fn connect(
     tls: Arc<ClientConfig>,
     address: &str,
     members: &Addresses,
+    limit: Duration,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let found: Vec<_> = lookup_host(address).await?.collect();
-    found.iter().for_each(|at| members.add(at.ip()));
-    if found.is_empty() {
-        return Err(io::Error::other("the name has no address"));
-    }
-    // All at the same time, because packets to one of them may be dropped.
-    let attempts = found.into_iter().map(|at| TcpStream::connect(at).boxed());
-    let (tcp, _others) = select_ok(attempts).await?;
+    let too_long =
+        |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "it took too long to connect");
+    let connected = async {
+        let found: Vec<_> = lookup_host(address).await?.collect();
+        found.iter().for_each(|at| members.add(at.ip()));
+        if found.is_empty() {
+            return Err(io::Error::other("the name has no address"));
+        }
+        // All at the same time, because packets to one of them may be dropped.
+        select_ok(found.into_iter().map(|at| connect_tcp(at).boxed())).await
+    };
+    let (tcp, _) = timeout(limit, connected).await.map_err(too_long)??;
     set_options(&tcp)?;
     // Pinned keys have no names.
     let name = ServerName::try_from("quorate").map_err(io::Error::other)?;
-    TlsConnector::from(tls).connect(name, tcp).await
+    let handshake = TlsConnector::from(tls).connect(name, tcp);
+    timeout(HANDSHAKE_TIMEOUT, handshake)
+        .await
+        .map_err(too_long)?
+}
+
+async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4(),
+        SocketAddr::V6(_) => TcpSocket::new_v6(),
+    }?;
+    // Before it connects, so that the limit holds in both directions.
+    SockRef::from(&socket).set_tcp_mss(PACKET_MAX.into())?;
+    socket.connect(address).await
 }
 
 /// How long a node tries to connect to one of another cluster. Short, because that node can start at any
@@ -246,10 +272,11 @@ async fn call_stranger(
     let config = strangers_client_config(own_key, node, member.fingerprint);
     let config = Arc::new(config.map_err(|error| not_handled(&error))?);
     let others = Addresses::default();
-    let connected = timeout(CONNECT_TIMEOUT, connect(config, &member.address, &others)).await;
-    let too_long = |_| CallError::Unknown("it took too long to connect".to_owned());
-    let connected = connected.map_err(too_long)?;
-    let stream = connected.map_err(|error| not_handled(&error))?;
+    let connected = connect(config, &member.address, &others, CONNECT_TIMEOUT).await;
+    let stream = connected.map_err(|error| match error.kind() == io::ErrorKind::TimedOut {
+        true => CallError::Unknown(error.to_string()),
+        false => not_handled(&error),
+    })?;
     Connection::open(stream).call(request, deadline).await
 }
 
@@ -263,7 +290,8 @@ pub async fn key_at(address: &str) -> Option<Fingerprint> {
         let config = any_client_config(&own_key).ok()?;
         // It ends before the server has checked our key, which it does not know.
         let others = Addresses::default();
-        let stream = connect(Arc::new(config), address, &others).await.ok()?;
+        let stream = connect(Arc::new(config), address, &others, RESPONSE_TIMEOUT);
+        let stream = stream.await.ok()?;
         let (_, tls) = stream.get_ref();
         Some(fingerprint_of(tls.peer_certificates()?.first()?))
     };

@@ -14,6 +14,10 @@ use raft_store::member::{Fingerprint, Member};
 
 use super::pins::PinSet;
 
+/// The most bytes in one packet between nodes. Tunnels lose large packets, often without a word, but none loses
+/// these. Each hello is at least as long, so a link that loses them all the same passes no hello.
+pub const PACKET_MAX: u16 = 1024;
+
 /// The peer port of one node, and its connections to other nodes.
 ///
 /// **Invariant:** an implementation authenticates the other end by its key. Nothing in a message

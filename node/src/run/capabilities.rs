@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::hello::{DiskHealth, Power};
+use raft_store::state_machine::run_blocking;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -76,7 +77,7 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
     let mut capabilities = Capabilities {
         // The only voter keeps serving until another one takes its place.
         draining: draining || (view.is_leaving() && view.voters.len() > 1),
-        disk: cluster.data_dir().check_disk(),
+        disk: run_blocking(|| cluster.data_dir().check_disk()),
         ..Capabilities::default()
     };
     if let Some(replica) = cluster.replica() {

@@ -61,7 +61,7 @@ impl Drain {
         // A request ends at its deadline at the latest.
         let mut in_progress = self.in_progress.subscribe();
         let finished = in_progress.wait_for(|in_progress| !*in_progress);
-        if timeout(self.times.deadline, finished).await.is_err() {
+        if timeout(cluster.deadline(), finished).await.is_err() {
             tracing::warn!("requests were still in progress at their deadline");
         }
         self.ended.send_replace(true);
@@ -74,7 +74,7 @@ async fn transfer_leadership(cluster: &Cluster, times: &Times) {
         return;
     }
     let now = Instant::now();
-    let deadline = now.checked_add(times.election_max.saturating_mul(2));
+    let deadline = now.checked_add(cluster.stretch(times.election_max.saturating_mul(2), 4));
     match cluster.transfer(deadline.unwrap_or(now)).await {
         Ok(leader) => tracing::info!(leader, "transferred leadership"),
         Err(TransferError::NotLeader) => {}

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use raft_store::mutant::{self, Mutant};
+use raft_store::replica::CommitError;
 use raft_store::runtime::within;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -109,6 +111,26 @@ impl Forwarder {
         self.leaderless.store(false, Ordering::Relaxed);
     }
 
+    /// Waits for a commit of this node, until another node leads. A node whose disk hangs would never learn the result.
+    pub(super) async fn while_leading<T>(
+        &self,
+        commit: impl Future<Output = Result<T, CommitError>>,
+    ) -> Result<T, CommitError> {
+        let is_replaced = |view: &View| view.leader.is_some() && !view.is_leader;
+        tokio::select! {
+            biased;
+            result = commit => result,
+            leader = leader_where(&self.cluster, is_replaced), if !mutant::active(Mutant::FollowerSigns) => {
+                Err(CommitError::LostLeadership { leader })
+            }
+        }
+    }
+
+    /// Returns how long a request may wait for a leader. An election and its first entry need four round trips.
+    fn wait_max(&self) -> Duration {
+        self.cluster.stretch(self.wait_max, 4)
+    }
+
     async fn another_leader(&self, than: u64) -> Option<u64> {
         let another = |view: &View| view.leader.is_some_and(|leader| leader != than);
         leader_where(&self.cluster, another).await
@@ -120,7 +142,7 @@ impl Forwarder {
         let since = *context.waiting_since.get_or_insert_with(Instant::now);
         let wait = match self.leaderless.load(Ordering::Relaxed) {
             true => Duration::ZERO,
-            false => self.wait_max,
+            false => self.wait_max(),
         };
         let ends = since.checked_add(wait).unwrap_or(since);
         ends.min(context.deadline)
@@ -131,7 +153,7 @@ impl Forwarder {
             .waiting_since
             .map_or(Duration::ZERO, |since| since.elapsed());
         // A request with less time than that does not show that an election has failed.
-        if waited >= self.wait_max {
+        if waited >= self.wait_max() {
             self.leaderless.store(true, Ordering::Relaxed);
         }
         Failed::NoLeader {

@@ -21,7 +21,8 @@ impl KeyHolder for SignPath {
         forwarded: Option<Forwarded>,
     ) -> BoxFuture<'static, Reply> {
         let sender = forwarded.map_or_else(Sender::default, |it| Sender::Node(it.from));
-        let within = forwarded.map_or(self.deadline, |it| it.remaining.min(self.deadline));
+        let limit = self.cluster.deadline();
+        let within = forwarded.map_or(limit, |it| it.remaining.min(limit));
         async move { self.run(request, sender, within).await }.boxed()
     }
 

@@ -131,7 +131,7 @@ impl SignPath {
         };
         let mut holders: BTreeSet<u64> = sharings.flat_map(Sharing::holders).copied().collect();
         holders.remove(&self.replica.node_id());
-        let (mut asked, timeout) = (JoinSet::new(), self.sign_timeout);
+        let (mut asked, timeout) = (JoinSet::new(), self.cluster.stretch(self.sign_timeout, 3));
         for node in holders {
             let (cluster, request) = (self.cluster.clone(), request.clone());
             let ask = async move { (node, cluster.parts(node, request, timeout).await) };
@@ -159,7 +159,7 @@ impl SignPath {
         // The entries come through the same connection, so waiting requests must not fill it.
         let waiting = self.waiting_parts.try_acquire();
         let waiting = waiting.map_err(|_full| "it is behind, or overloaded")?;
-        let deadline = deadline.min(after(self.sign_timeout));
+        let deadline = deadline.min(after(self.cluster.stretch(self.sign_timeout, 2)));
         if !mutant::active(Mutant::PartBeforeApplied)
             && !self.replica.applied(asked.entry, deadline).await
         {

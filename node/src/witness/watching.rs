@@ -137,7 +137,7 @@ impl Witness {
         proof()?;
         // A leader that was deposed, or has just been elected, may not know the last grants.
         if !mutant::active(Mutant::OwnSignatureAccused) {
-            replica.confirm(after(times.deadline)).await.ok()?;
+            replica.confirm(after(cluster.deadline())).await.ok()?;
         }
         let Pending { message, signature } = proof()?;
         let LevelRound { level, round } = message.level_round();

@@ -6,6 +6,7 @@ use std::{
     ops::{Bound, RangeBounds},
     path::Path,
     sync::Arc,
+    time::Duration,
 };
 
 use openraft::{
@@ -13,12 +14,12 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
 };
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::{
     Database, DurableExtent, StoreError, Torn,
     check::{self, Found},
-    progress::{Effect, Job, Waiter},
+    progress::{Effect, Waiter},
     rows::{self, Batch, COMMITTED, Family, PURGED, VOTE},
     tail::Tail,
 };
@@ -43,6 +44,8 @@ pub struct Log {
     bounds: Arc<Mutex<Bounds>>,
     /// What the database had when it was opened.
     found: Arc<Found>,
+    /// The last entry that was appended.
+    appended: watch::Sender<Option<LogId>>,
 }
 
 /// Where the log starts and ends. Its end may not be written yet.
@@ -72,12 +75,24 @@ impl Log {
             database: Arc::new(database),
             bounds: Arc::new(Mutex::new(bounds)),
             found: Arc::new(found),
+            appended: watch::Sender::default(),
         }
     }
 
     /// Returns what is durable.
     pub fn durable(&self) -> DurableExtent {
         self.database.progress().durable()
+    }
+
+    /// Returns how long the oldest write has waited for the disk and the auditor.
+    pub fn delay(&self) -> Duration {
+        self.database.progress().delay()
+    }
+
+    /// Waits until an entry after `last` is appended.
+    pub async fn grows_beyond(&self, last: Option<LogId>) {
+        let mut appended = self.appended.subscribe();
+        appended.wait_for(|appended| *appended > last).await.ok();
     }
 
     /// Returns what was cut off the write-ahead log when it was opened.
@@ -193,8 +208,8 @@ impl Log {
     /// Writes a batch and waits until it is synced.
     async fn write(&self, batch: Batch, effect: Effect) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
-        let waiter = Waiter::Call(done);
-        self.database.write(batch, Some(Job { effect, waiter }))?;
+        let job = self.database.progress().job(effect, Waiter::Call(done));
+        self.database.write(batch, Some(job))?;
         let ended = |_dropped| io::Error::other("the database was closed before the sync");
         wait.await.map_err(ended)
     }
@@ -290,10 +305,8 @@ impl RaftLogStorage<Types> for Log {
             bounds.tail.make_room(extent.last.index());
             bounds.last
         };
-        let job = Job {
-            effect: Effect::Appended(synced, end),
-            waiter: Waiter::Append(callback),
-        };
+        self.appended.send_replace(end);
+        let job = progress.job(Effect::Appended(synced, end), Waiter::Append(callback));
         self.database.write(batch, Some(job))
     }
 

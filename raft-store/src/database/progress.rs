@@ -1,10 +1,10 @@
 //! What is durable, and who waits for it.
 
-use std::{sync::OnceLock, time::Duration};
+use std::{collections::VecDeque, sync::OnceLock, time::Duration};
 
 use openraft::storage::IOFlushed;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     audit::{AuditedEntry, Auditor},
@@ -32,6 +32,8 @@ pub struct DurableExtent {
 pub(crate) struct Progress {
     extent: Mutex<DurableExtent>,
     auditor: OnceLock<Auditor>,
+    /// When each unfinished job was created.
+    unfinished: Mutex<VecDeque<Instant>>,
 }
 
 /// What is true once a write is synced.
@@ -57,8 +59,8 @@ pub(crate) enum Waiter {
 
 /// What to do once a write is synced.
 pub(crate) struct Job {
-    pub(crate) effect: Effect,
-    pub(crate) waiter: Waiter,
+    effect: Effect,
+    waiter: Waiter,
 }
 
 impl Progress {
@@ -85,10 +87,23 @@ impl Progress {
         self.auditor.get().filter(|auditor| auditor.is_enabled())
     }
 
+    /// Creates the job of the next write.
+    pub(crate) fn job(&self, effect: Effect, waiter: Waiter) -> Job {
+        self.unfinished.lock().push_back(Instant::now());
+        Job { effect, waiter }
+    }
+
+    /// Returns the age of the oldest unfinished job.
+    pub(crate) fn delay(&self) -> Duration {
+        let oldest = self.unfinished.lock().front().map(Instant::elapsed);
+        oldest.unwrap_or_default()
+    }
+
     /// Applies the effects of synced writes and notifies their waiters, in order.
     pub(crate) fn complete(&self, jobs: impl IntoIterator<Item = Job>) {
         for Job { effect, waiter } in jobs {
             self.apply(effect);
+            self.unfinished.lock().pop_front();
             match waiter {
                 Waiter::Append(flushed) => flushed.io_completed(Ok(())),
                 Waiter::Call(done) => done.send(()).unwrap_or_default(),

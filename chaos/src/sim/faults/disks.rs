@@ -148,6 +148,28 @@ async fn restore(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
     sleep(AFTERMATH).await;
 }
 
+/// Restores a machine with its memory, from a snapshot at the start of its process. So it has the same boot again.
+pub async fn restore_with_memory(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
+    host.crash(Crash::Kill);
+    let image = host.disk.image();
+    host.start();
+    sleep(dice.millis(3_500, 4_500)).await;
+    host.mark_disk_replaced();
+    host.crash(Crash::PowerCut);
+    let before = host.disk.durable_log();
+    host.disk.set_image(image);
+    write_replacement(world, host, &before);
+    start_fault(
+        world,
+        "restored with memory",
+        &[host.machine],
+        "it has its old boot",
+    );
+    host.repeat_boot();
+    host.start();
+    sleep(AFTERMATH).await;
+}
+
 /// Starts a copy of a running disk on a new machine. Mostly at the address of the original, as when
 /// an operator moves a node and forgets to stop the old one.
 async fn clone_beside(world: &Arc<World>, host: &Arc<Host>, dice: &mut Dice) {
@@ -245,5 +267,5 @@ fn isolate_complete_node(world: &Arc<World>, replaced: Machine, behind: Option<M
     }
 }
 
-/// Long enough for two nodes to exchange hellos, miss the leader and elect a new one.
-const AFTERMATH: Duration = Duration::from_millis(4_000);
+/// Long enough for two nodes to exchange hellos, wait for an order to stop, and elect a leader.
+const AFTERMATH: Duration = Duration::from_millis(5_500);

@@ -41,6 +41,7 @@ impl Host {
 
     /// Drops some or all unsynced writes.
     fn cut_power(&self, pending: usize) -> Left {
+        self.environment.network.set_power(self.machine, false);
         let survivors = self.sim_disk.survivors(pending);
         self.disk.power_cut(survivors);
         if pending == 0 {

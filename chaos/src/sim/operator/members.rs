@@ -252,10 +252,10 @@ impl Operator {
             Some(now.voters.contains(&new.node()?) && !now.voters.contains(&old.node()?))
         };
         for wait in 0..500 {
-            if votes() == Some(true) {
+            if votes() == Some(true) && old.running().is_none() {
                 break;
             }
-            if wait == 100 {
+            if wait == 200 {
                 world.network.reconnect(*isolated);
             }
             sleep(Duration::from_millis(20)).await;

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use crate::cluster::member::RaftNode;
 use crate::cluster::{Cluster, Inner};
+use crate::config::{DISTANCE_MAX, stretch};
 use crate::exit::{Exit, ExitError};
 use crate::peers::transport::{CallError, RequestKind};
 
@@ -91,7 +92,10 @@ impl Inner {
         };
         let body = codec::encode(&message).map_err(not_handled)?;
         // An old node may write to a slow disk before it answers.
-        let (kind, timeout) = (RequestKind::Stop, self.times.deadline);
+        let (kind, timeout) = (
+            RequestKind::Stop,
+            stretch(self.times.deadline, 3, DISTANCE_MAX),
+        );
         let reply = self.clients.call(to, member, kind, body, timeout).await?;
         codec::decode(&reply.body).map_err(not_handled)
     }

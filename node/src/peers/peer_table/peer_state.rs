@@ -1,6 +1,6 @@
 //! What a node knows of one peer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::Discriminant;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::silence::Silence;
 use super::{Leadership, NumberedHello, end_of_log};
+use crate::config::DISTANCE_MAX;
 use crate::peers::trust::{PeerTrust, ReportedTrust};
 
 /// The tag in a hello for the boots that its sender trusts, by node.
@@ -19,6 +20,9 @@ pub(crate) const TRUSTED_TAG: u8 = 2;
 
 /// How long after the end of a process its last hello may still arrive.
 const LAST_HELLO: Duration = Duration::from_millis(100);
+
+/// The number of exchanges whose median is the usual round trip.
+const EXCHANGES: usize = 5;
 
 /// What this node knows of one peer.
 #[derive(Clone, Debug, Default)]
@@ -31,14 +35,16 @@ pub struct PeerState {
     pub untrusted_because: Option<String>,
     /// Whether the peer trusts this node.
     pub reported: Option<ReportedTrust>,
-    /// How long the last exchange of hellos took.
-    pub round_trip: Option<Duration>,
-    /// Where the peer answered that exchange.
+    /// How long the last exchanges of hellos took, the newest first.
+    pub round_trips: VecDeque<Duration>,
+    /// Where the peer answered the last one.
     pub(super) address: Option<String>,
     /// Why the last call to the peer failed.
     pub call_error: Option<String>,
     /// The last entry that the peer acknowledged to this leader, and the leader's vote.
     pub(crate) acked: Option<(Vote, LogId)>,
+    /// The term in which the peer has voted for this node, and the end of its log then. This node has that entry too.
+    pub(crate) voted: Option<(u64, LogId)>,
     /// The trusted boot, once it has answered that it trusts this node.
     pub(crate) answered: Option<Boot>,
     pub(super) trusted: Option<Boot>,
@@ -46,6 +52,8 @@ pub struct PeerState {
     pub(super) ended_at: Option<Instant>,
     pub(super) sequence: u64,
     pub(super) untrusted: Option<Boot>,
+    /// A boot that went back in time while it was trusted, and what showed that.
+    pub(super) restored: Option<(Boot, String)>,
     pub(super) logged: Option<(Boot, Discriminant<PeerTrust>)>,
     pub(super) silence: Silence,
 }
@@ -54,6 +62,44 @@ impl PeerState {
     /// Returns the time since the last hello.
     pub fn age(&self) -> Option<Duration> {
         self.hello_at.map(|at| at.elapsed())
+    }
+
+    /// Returns how long the last exchange of hellos took.
+    pub fn last_trip(&self) -> Option<Duration> {
+        self.round_trips.front().copied()
+    }
+
+    /// Returns the usual round trip, without the exchanges that lost a packet or had to connect.
+    pub fn round_trip(&self) -> Duration {
+        let mut times = Vec::from_iter(self.round_trips.iter().copied());
+        times.sort_unstable();
+        let median = times.get(times.len().saturating_sub(1) / 2);
+        median.copied().unwrap_or_default()
+    }
+
+    /// Returns the round trip that is added to time limits.
+    pub fn distance(&self) -> Duration {
+        self.round_trip().min(DISTANCE_MAX)
+    }
+
+    /// Returns whether the last exchanges all took longer than `limit`.
+    pub(crate) fn is_farther_than(&self, limit: Duration) -> bool {
+        self.round_trips.len() == EXCHANGES && self.round_trips.iter().all(|time| *time > limit)
+    }
+
+    pub(super) fn record_round_trip(&mut self, time: Duration) {
+        self.round_trips.push_front(time);
+        self.round_trips.truncate(EXCHANGES);
+    }
+
+    /// Returns the last entry that the peer has acknowledged to the leader with this vote.
+    pub(crate) fn acked_to(&self, vote: Vote) -> Option<LogId> {
+        self.acked.filter(|(to, _)| *to == vote).map(|(_, id)| id)
+    }
+
+    /// Returns the boot and the number of the last trusted hello.
+    pub(crate) fn last_hello(&self) -> Option<(Boot, u64)> {
+        Some((self.trusted?, self.sequence))
     }
 
     /// Returns why the peer does not trust this node.

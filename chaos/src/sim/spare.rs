@@ -1,0 +1,109 @@
+//! Checks that the green of the status is true.
+//!
+//! **The promise:** if a node has said for five seconds that one node may fail, then any one node can be stopped, and the
+//! baker gets signatures. The bakers are silent meanwhile, because an idle cluster shows least.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::dice::{Dice, RngStream};
+use super::faults::half_dead::Harm;
+use super::faults::start_fault;
+use super::healing::{BOUND, attest, sign_level};
+use super::host::Crash;
+use super::network::Machine;
+use super::request::SERVER_TIMEOUT;
+use super::world::World;
+
+/// For how long the status must say that a node may fail.
+const GREEN: Duration = Duration::from_secs(5);
+
+/// How many requests come at once, so that a message has several entries.
+const BURST: u32 = 12;
+
+/// How many levels one try signs.
+pub(super) const LEVELS: u32 = BURST + 2;
+
+/// Tries the promise with any node to stop, in half of the runs beside a half-dead one. Signs [`LEVELS`] from `level` on.
+pub(super) async fn try_any(world: &Arc<World>, machines: &[Machine], level: u32) {
+    let mut dice = Dice::new(world.plan.seed, RngStream::Operator, 3);
+    let mut any = || *dice.one_of(machines).unwrap_or(&Machine(1));
+    let (harmed, stopped) = (any(), any());
+    let harm = dice
+        .chance(500)
+        .then(|| Harm::draw(world, harmed, &mut dice));
+    let crash = if dice.chance(500) {
+        Crash::Kill
+    } else {
+        Crash::PowerCut
+    };
+    try_promise(world, machines, harm, (stopped, crash), level).await;
+}
+
+/// Harms the cluster until every status has noticed that. As soon as one has been green for long enough, stops a machine.
+pub(super) async fn try_promise(
+    world: &Arc<World>,
+    machines: &[Machine],
+    harm: Option<Harm>,
+    (stopped, crash): (Machine, Crash),
+    level: u32,
+) {
+    let mut harm = harm.map(|harm| (harm.start(world), harm));
+    let end = |harm: Option<(u64, Harm)>| {
+        if let Some((fault, harm)) = harm {
+            harm.end(world);
+            world.history.fault_ended(fault);
+        }
+    };
+    let (began, mut green) = (Instant::now(), BTreeMap::<Machine, Instant>::new());
+    while green.values().all(|since| since.elapsed() < GREEN) {
+        for machine in machines {
+            match world.host(*machine).and_then(|host| host.may_fail()) {
+                Some(1..) => drop(green.entry(*machine).or_insert_with(Instant::now)),
+                Some(0) | None => drop(green.remove(machine)),
+            }
+        }
+        if green.is_empty() && harm.is_some() && began.elapsed() > Duration::from_secs(1) {
+            world.coverage.count("status: noticed a half-dead node");
+            end(harm.take());
+        }
+        if began.elapsed() > BOUND.saturating_mul(3) {
+            end(harm.take());
+            return world
+                .add_unexplained("no status says for long that a node may fail".to_owned());
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    world.host(stopped).inspect(|host| {
+        host.crash(crash);
+    });
+    let fault = start_fault(
+        world,
+        "spare node stopped",
+        &[stopped],
+        "the process has ended",
+    );
+    let others: Vec<_> = machines
+        .iter()
+        .copied()
+        .filter(|one| *one != stopped)
+        .collect();
+    let began = Instant::now();
+    let mut signs = sign_level(world, &others, level).await;
+    let last = level.saturating_add(LEVELS - 1);
+    let burst = others.iter().cycle().zip(level.saturating_add(1)..last);
+    join_all(burst.map(|(machine, level)| attest(world, *machine, level, SERVER_TIMEOUT))).await;
+    signs &= sign_level(world, &others, last).await;
+    if !signs || began.elapsed() > BOUND {
+        let beside = harm.as_ref().map(|(_, harm)| harm);
+        world.add_unexplained(format!(
+            "the status said that a node may fail, but nothing is signed without {stopped:?}, beside {beside:?}"
+        ));
+    }
+    end(harm);
+    world.history.fault_ended(fault);
+}

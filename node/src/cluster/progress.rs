@@ -1,0 +1,206 @@
+//! Finds the nodes that answer, but do not store and apply entries in time.
+//!
+//! Each node times its own writes, and says in its hellos if they hang. And each node gets a goal from every other:
+//! the last entry of the leader. If its hellos do not show in time that it has stored and applied that entry,
+//! it is behind, whatever the reason. So that both work without a baker, an idle leader adds empty entries.
+//!
+//! **Invariant:** this decides which node leads and what operators see, never what is signed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::database::Log;
+use raft_store::hello::{Boot, Hello};
+use raft_store::mutant::{self, Mutant};
+use tokio::time::{Instant, timeout};
+
+use super::member::RaftNode;
+use super::{Inner, Stuck, View, responds};
+use crate::config::Times;
+
+/// The tag in the hello of a node that is [`Stuck::Disk`].
+pub(super) const STUCK_TAG: u8 = 5;
+
+/// The goals of all nodes.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The entry that this node must apply next, and since when.
+    applying: Option<(Option<u64>, Instant)>,
+    /// By node and boot, so that a restart gets new time. This node has no boot here.
+    goals: BTreeMap<u64, (Option<Boot>, Goal)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Goal {
+    index: Option<u64>,
+    since: Instant,
+    is_behind: bool,
+}
+
+/// What a node has stored and applied, and when it said so.
+type Position = (Option<Boot>, Option<u64>, Instant);
+
+impl Progress {
+    /// Adds to a view which nodes are stuck.
+    pub(super) fn judge(&mut self, view: &mut View, log: &Log, times: &Times) {
+        let stored = log.durable().last.map(|id| id.index);
+        self.judge_by(view, stored, log.delay(), times);
+    }
+
+    /// This node has its log on disk up to `stored`, and its oldest write has the age `writing`.
+    fn judge_by(&mut self, view: &mut View, stored: Option<u64>, writing: Duration, times: &Times) {
+        let now = Instant::now();
+        self.applying.take_if(|(index, _)| view.applied >= *index);
+        let (_, since) = self.applying.get_or_insert((view.committed, now));
+        view.delay = writing.max(since.elapsed());
+        if view.hangs(times) {
+            follow_hellos(view);
+        }
+        // Four times as long as a leader may be silent, because a cheap disk takes a second now and then.
+        let limit = times
+            .election_max
+            .saturating_mul(4)
+            .saturating_add(times.heartbeat);
+        let mut positions = BTreeMap::from_iter(
+            view.me
+                .map(|me| (me, (None, stored.min(view.applied), now))),
+        );
+        let mut stuck = BTreeMap::from_iter(
+            view.me
+                .filter(|_| view.delay > limit)
+                .map(|me| (me, Stuck::Disk)),
+        );
+        // Not only what is committed, because a cluster that commits nothing would reach every goal.
+        let mut newest = view.committed.max(stored.filter(|_| view.is_leader));
+        for (id, peer) in view
+            .peers
+            .iter()
+            .filter(|(_, peer)| responds(peer, times) && !peer.has_ended())
+        {
+            if let Some((hello, at)) = peer.trusted_hello().zip(peer.hello_at) {
+                let stored = hello.durable.map(|id| id.index);
+                positions.insert(*id, (Some(hello.boot), stored.min(hello.applied), at));
+                newest = newest.max(hello.committed.map(|id| id.index));
+                newest = newest.max(stored.filter(|_| view.leader == Some(*id)));
+                stuck.extend(
+                    hello
+                        .more
+                        .contains_key(&STUCK_TAG)
+                        .then_some((*id, Stuck::Disk)),
+                );
+            }
+        }
+        // Without a leader, no node can get what it lacks.
+        if view.followed_leader(times).is_none() || mutant::active(Mutant::BehindCounted) {
+            positions.clear();
+        }
+        for id in self.behind(&positions, newest, view.stretch(limit, 1)) {
+            stuck.entry(id).or_insert(Stuck::Behind);
+        }
+        if !mutant::active(Mutant::HellosCounted) {
+            view.stuck = stuck;
+        }
+    }
+
+    /// Returns the nodes that have missed their goal, and have reached none in time since. A node that has reached
+    /// its goal gets `newest` as the next one.
+    fn behind(
+        &mut self,
+        positions: &BTreeMap<u64, Position>,
+        newest: Option<u64>,
+        limit: Duration,
+    ) -> Vec<u64> {
+        self.goals
+            .retain(|id, (boot, _)| positions.get(id).is_some_and(|now| now.0 == *boot));
+        let next = |is_behind| Goal {
+            index: newest,
+            since: Instant::now(),
+            is_behind,
+        };
+        for (id, (boot, index, at)) in positions {
+            let (_, goal) = self
+                .goals
+                .entry(*id)
+                .or_insert_with(|| (*boot, next(false)));
+            let is_late = at.saturating_duration_since(goal.since) > limit;
+            // The next leader may have a shorter log.
+            match *index >= goal.index.min(newest) {
+                true => *goal = next(goal.is_behind && is_late),
+                false => goal.is_behind |= is_late,
+            }
+        }
+        let behind = self.goals.iter().filter(|(_, (_, goal))| goal.is_behind);
+        behind.map(|(id, _)| *id).collect()
+    }
+}
+
+/// Takes a newer leader from the hellos. Raft tells of it only after this node has stored its vote.
+fn follow_hellos(view: &mut View) {
+    let hellos = view.peers.values().filter_map(|peer| peer.trusted_hello());
+    let votes = hellos.filter_map(|hello: &Hello| hello.vote.filter(|vote| vote.committed));
+    let newest = votes
+        .map(|vote| vote.leader_id)
+        .max_by_key(|leader| leader.term);
+    let is_news = |term| term > view.term || (term == view.term && view.leader.is_none());
+    if let Some(leader) = newest.filter(|it| is_news(it.term) && Some(it.voted_for) != view.me) {
+        (view.leader, view.is_leader) = (Some(leader.voted_for), false);
+    }
+}
+
+/// Gives the nodes of an idle cluster something to store. Runs until it is aborted.
+pub(super) async fn keep_busy(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
+    // Together with the limit of a goal, less than the five seconds that the manual promises.
+    let idle_max = inner.times.election_max.saturating_mul(3);
+    let mut view = inner.view.subscribe();
+    loop {
+        let last = view.borrow().last_log;
+        let grown = view.wait_for(|view| view.last_log != last);
+        let is_idle = timeout(idle_max, grown).await.is_err();
+        if is_idle && view.borrow().is_leader && !mutant::active(Mutant::NoEmptyEntry) {
+            timeout(idle_max, raft_node.raft.write_blank()).await.ok();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::cluster::view::tests::peer;
+    use crate::peers::candidate_filter::tests::id;
+
+    /// Returns who is stuck for node 1 after three seconds, if it leads and has stored entry 9. Each node has stored and
+    /// applied up to the given entries.
+    async fn stuck(applied: u64, follower: (u64, u64)) -> Vec<u64> {
+        let (mut progress, mut view) = (Progress::default(), View::default());
+        for _ in 0..4 {
+            let mut peer = peer(&[]);
+            let hello = peer.hello.as_mut().unwrap();
+            (hello.durable, hello.applied) = (id(1, follower.0), Some(follower.1));
+            view = View {
+                me: Some(1),
+                leader: Some(1),
+                is_leader: true,
+                voters: [1, 2, 3].into(),
+                peers: [(2, peer)].into(),
+                quorum_ack_at: Some(Instant::now()),
+                committed: Some(applied),
+                applied: Some(applied),
+                ..View::default()
+            };
+            progress.judge_by(&mut view, Some(9), Duration::ZERO, &Times::default());
+            advance(Duration::from_secs(1)).await;
+        }
+        view.stuck.into_keys().collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_must_store_and_apply_the_leaders_entries_r18() {
+        assert_eq!(stuck(9, (9, 9)).await, [0; 0]);
+        assert_eq!(stuck(9, (8, 9)).await, [2], "its disk hangs");
+        assert_eq!(stuck(9, (9, 8)).await, [2], "its audit file hangs");
+        assert_eq!(stuck(8, (8, 8)).await, [1, 2], "only heartbeats arrive");
+    }
+}

@@ -1,0 +1,133 @@
+//! What a view says about leaders and spare nodes.
+
+use raft_store::codec;
+use raft_store::data_dir::PeerRecords;
+use raft_store::hello::Boot;
+use tezos::PublicKeyHash;
+
+use super::*;
+use crate::peers::candidate_filter::tests::{hello, id};
+use crate::peers::peer_table::{NumberedHello, PeerTable, TRUSTED_TAG};
+use crate::peers::transport::Peer;
+use crate::peers::trust::PeerTrust;
+
+fn key() -> PublicKeyHash {
+    PublicKeyHash::from_bytes(&[0; 21]).unwrap()
+}
+
+/// Returns a peer that has just sent a hello, and can sign.
+pub(in crate::cluster) fn peer(unreachable: &[u64]) -> PeerState {
+    peer_with(unreachable, BTreeMap::new())
+}
+
+fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
+    let mut hello = hello(2, id(1, 1), id(1, 1));
+    hello.more = more;
+    hello.unreachable = unreachable.iter().copied().collect();
+    hello.can_sign = [(key(), true)].into();
+    let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
+    let key = hello.fingerprint;
+    let numbered = NumberedHello { sequence: 1, hello };
+    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
+    table.record_exchange(2, String::new(), PeerTrust::Trusted, Duration::ZERO);
+    table.all().remove(&2).unwrap()
+}
+
+#[test]
+fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
+    let now = peer(&[]).running_boot().unwrap();
+    let before = Boot { counter: 0, ..now };
+    for (trusted, may_fail, after_stop) in [(before, 0, 0), (now, 1, 2)] {
+        let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
+        let third = peer_with(&[], [(TRUSTED_TAG, boots)].into());
+        let view = View {
+            me: Some(1),
+            leader: Some(3),
+            voters: [1, 2, 3].into(),
+            peers: [(2, peer(&[])), (3, third)].into(),
+            acked_at: [(2, Instant::now()), (3, Instant::now())].into(),
+            ..View::default()
+        };
+        let times = Times {
+            hello_interval: Duration::from_secs(600),
+            election_max: Duration::from_secs(600),
+            ..Times::default()
+        };
+        assert_eq!(
+            view.may_fail(&Capabilities::default(), &times),
+            Some(may_fail)
+        );
+        assert_eq!(view.successors(&times, true).len(), after_stop);
+        assert_eq!(view.successors(&times, false).len(), 2);
+    }
+}
+
+#[test]
+fn a_leader_that_no_majority_follows_is_none() {
+    let mut view = View {
+        me: Some(1),
+        leader: Some(2),
+        voters: (1..=5).collect(),
+        silent: [3, 4, 5].into(),
+        peers: [(2, peer(&[]))].into(),
+        ..View::default()
+    };
+    let times = Times::default();
+    assert_eq!(view.followed_leader(&times), Some(2));
+    view.peers = [(2, peer(&[3, 4, 5]))].into();
+    assert_eq!(view.followed_leader(&times), None);
+    // This node is left alone, and still has the last leader: itself.
+    view.leader = Some(1);
+    assert_eq!(view.followed_leader(&times), None);
+    view.quorum_ack_at = Some(Instant::now());
+    assert_eq!(view.followed_leader(&times), Some(1));
+}
+
+#[test]
+fn nodes_may_fail_if_others_respond_and_have_the_keys() {
+    let mut view = View {
+        me: Some(1),
+        voters: [1, 2, 3].into(),
+        peers: [(2, peer(&[])), (3, peer(&[]))].into(),
+        ..View::default()
+    };
+    let times = Times::default();
+    let may_fail = |view: &View, has_key| {
+        let own = Capabilities {
+            can_sign: [(key(), has_key)].into(),
+            ..Capabilities::default()
+        };
+        view.may_fail(&own, &times)
+    };
+    assert_eq!(may_fail(&view, true), Some(0), "there is no leader");
+    view.leader = Some(2);
+    assert_eq!(may_fail(&view, false), Some(1));
+    let long_ago = Instant::now().checked_sub(Duration::from_secs(10));
+    view.peers.get_mut(&3).unwrap().hello_at = long_ago;
+    assert_eq!(may_fail(&view, true), Some(0));
+    view.peers.clear();
+    assert_eq!(may_fail(&view, true), None);
+}
+
+#[test]
+fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
+    let leaving = NodeRecord {
+        member: Member::default(),
+        status: NodeStatus::Leaving,
+    };
+    let mut view = View {
+        me: Some(4),
+        nodes: [(4, leaving)].into(),
+        committed_voters: [1].into(),
+        voters: [1, 4].into(),
+        ..View::default()
+    };
+    assert!(!view.has_left(), "the next membership needs it");
+    view.voters = [1].into();
+    assert!(view.has_left());
+    view.committed_voters = [4].into();
+    assert!(
+        !view.has_left(),
+        "the next membership may never be committed"
+    );
+}

@@ -1,0 +1,42 @@
+//! Which hellos a node trusts, and where it looks for a peer.
+
+use super::*;
+use crate::peers::candidate_filter::tests::{hello, id};
+
+#[test]
+fn a_peer_that_moved_is_found_through_another_peer() {
+    let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
+    let mut hello = hello(2, id(1, 5), id(1, 5));
+    hello.peer_addresses = [(3, "new:7101".to_owned())].into();
+    let key = hello.fingerprint;
+    let numbered = NumberedHello { sequence: 1, hello };
+    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
+    let member = Member {
+        address: "old:7101".to_owned(),
+        ..Member::default()
+    };
+    let possible = table.possible_addresses(3, &member);
+    assert_eq!(possible, ["old:7101", "new:7101"]);
+    let round_trip = Duration::ZERO;
+    table.record_exchange(3, "new:7101".to_owned(), PeerTrust::Trusted, round_trip);
+    assert_eq!(table.address(3).as_deref(), Some("new:7101"));
+}
+
+#[test]
+fn a_hello_from_before_a_restart_is_no_sign_of_lost_data_r11() {
+    let records = PeerRecords::default();
+    let boots = |table: &PeerTable, (sequence, committed)| {
+        let hello = hello(2, committed, committed);
+        let key = hello.fingerprint;
+        let numbered = NumberedHello { sequence, hello };
+        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None)
+    };
+    let (early, late) = ((1, id(1, 5)), (2, id(1, 6)));
+    let before = PeerTable::new(records.clone(), Duration::ZERO);
+    assert_eq!(boots(&before, late), PeerTrust::Trusted);
+    let restarted = PeerTable::new(records, Duration::ZERO);
+    let trust = boots(&restarted, early);
+    assert!(matches!(trust, PeerTrust::Duplicate(_)), "{trust:?}");
+    assert!(!restarted.is_trusted(2));
+    assert_eq!(boots(&restarted, late), PeerTrust::Trusted);
+}
