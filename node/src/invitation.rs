@@ -4,6 +4,7 @@
 
 mod code;
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use raft_store::member::Member;
@@ -73,6 +74,12 @@ pub struct Welcome {
     pub is_confirmed: bool,
     /// The setting `octez_node` for the guest.
     pub octez_node: Option<String>,
+    /// Whether the inviting node has an `octez_node` that may contain a secret.
+    #[serde(default)]
+    pub has_secret_octez_node: bool,
+    /// The settings in `[times]` for the guest.
+    #[serde(default)]
+    pub times: BTreeMap<String, u64>,
     /// The setting `baker` for the guest.
     pub baker: Option<PublicKeyHash>,
     /// Whether the inviting node keeps its keys in an HSM.

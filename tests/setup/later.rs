@@ -296,3 +296,35 @@ fn check_on_the_bakers_machine(site: &Site) {
     );
     site.script(5, "check 10.0.0.1:6732").unwrap();
 }
+
+#[test]
+fn a_new_node_gets_the_times_of_the_others() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    site.sh(1, "printf '[times]\\ndeadline_ms = 4000\\n' >>node.toml")
+        .unwrap();
+    site.kill(1);
+    let line = site.script(1, SCRIPT).unwrap().replace("quorate ", "");
+    for machine in [2, 3] {
+        site.script(machine, &line).unwrap();
+    }
+    let served = site
+        .sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg")
+        .unwrap();
+    assert!(served.contains("timeout server 4500ms"), "{served}");
+    assert!(
+        !site
+            .script(1, "cluster status")
+            .unwrap()
+            .contains("[times]")
+    );
+
+    site.sh(3, "sed -i s/4000/3000/ node.toml").unwrap();
+    site.kill(3);
+    site.script(3, "setup --yes").ok();
+    site.until(
+        1,
+        "cluster status",
+        "[times] in node.toml differs between this node and node 3",
+    );
+}

@@ -148,7 +148,7 @@ impl Admin {
             fingerprint: node.fingerprint,
         });
         let octez_node = self.config.octez_node.as_ref();
-        let octez_node = octez_node.filter(|node| !node.may_be_secret());
+        let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
         Ok(Welcome {
             host: status.own_name().to_owned(),
             name,
@@ -158,7 +158,9 @@ impl Admin {
             missing: invitation.missing(),
             is_confirmed: invitation.confirmed.is_some(),
             guests: invitation.guests,
-            octez_node: octez_node.map(|node| node.setting()),
+            octez_node: octez_node.filter(|_| !is_secret).map(|node| node.setting()),
+            has_secret_octez_node: is_secret,
+            times: self.times.changed(),
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
             has_shares: !self.keyring.holdings().is_empty(),

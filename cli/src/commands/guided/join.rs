@@ -152,6 +152,7 @@ impl Join {
                 chain.as_ref(),
                 welcome.baker,
             )?;
+            settings::add_times(machine, &welcome.times)?;
         }
         old_node::give_up(machine, welcome, self.yes).await?;
         let name = machine.config()?.name;
@@ -245,6 +246,12 @@ fn check_fits(welcome: &Welcome, now_s: u64) -> Result<(), ExitError> {
 
 /// Returns the octez-node of the inviting machine. If it runs there, this one needs another address for it.
 async fn octez_node(welcome: &Welcome, host: &str) -> Option<OctezNode> {
+    if welcome.has_secret_octez_node {
+        note(&format!(
+            "The address of the octez-node of {} may contain a secret, so it stays there.\nAfterwards, run here: quorate setup --octez-node ADDRESS",
+            welcome.host
+        ));
+    }
     let (setting, (host, _)) = (welcome.octez_node.as_ref()?, host.rsplit_once(':')?);
     let Some(local) = ["//127.0.0.1", "//localhost", "//[::1]"]
         .into_iter()

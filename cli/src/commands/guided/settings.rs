@@ -1,5 +1,6 @@
 //! Writes and changes the `node.toml` of this machine.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, Permissions};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
@@ -75,6 +76,16 @@ pub(super) fn write(
         if is_secret { 0o640 } else { 0o644 },
         (None, group),
     )
+}
+
+/// Adds `[times]` to the `node.toml` that [`write()`] has just written.
+pub(super) fn add_times(machine: &Machine, times: &BTreeMap<String, u64>) -> Result<(), ExitError> {
+    if times.is_empty() {
+        return Ok(());
+    }
+    let times = toml::to_string(times).map_err(ExitError::failed)?;
+    let add = |text: &str| format!("{text}\n# The same on every node.\n[times]\n{times}");
+    edit(machine, add).map(drop)
 }
 
 /// Returns whether `setup` or `join` has written `node.toml`. Both create a node immediately afterwards.
