@@ -16,6 +16,7 @@ use cli::dev::config::Plan;
 use tempfile::TempDir;
 use tezos::{Curve, PublicKey, SecretKey};
 
+use crate::real::distance;
 use crate::real::test_keys::TestKey;
 use crate::results::results_dir;
 use crate::screen;
@@ -51,6 +52,17 @@ pub struct Args {
     /// Before that, sign until the log has had this number of entries
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub entries: u64,
+    /// Instead, measure nodes in network namespaces that are this far apart, such as `0,40,120,200,300`. Needs root and HAProxy
+    #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "quick", "failovers", "keys", "entries"])]
+    pub round_trip: Vec<u64>,
+    /// With a round trip above 0, lose this part of the packets in each direction
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        default_value_t = 0.0,
+        requires = "round_trip"
+    )]
+    pub loss: f64,
 }
 
 /// Any error ends the benchmark.
@@ -117,6 +129,9 @@ async fn measure(args: &Args) -> Result<(), Error> {
     if let Some(missing) = args.compare.iter().find(|path| !path.is_file()) {
         return Err(format!("{} is no program", missing.display()).into());
     }
+    if !args.round_trip.is_empty() {
+        return measure_distances(args).await;
+    }
     if let Some(signer) = &args.against {
         signer.check().await?;
     }
@@ -155,16 +170,39 @@ async fn measure(args: &Args) -> Result<(), Error> {
     Ok(())
 }
 
+impl Args {
+    fn program(&self) -> std::io::Result<PathBuf> {
+        let beside = || Ok(env::current_exe()?.with_file_name("quorate"));
+        self.quorate.clone().map_or_else(beside, Ok)
+    }
+}
+
+async fn measure_distances(args: &Args) -> Result<(), Error> {
+    fs::create_dir_all(results_dir())?;
+    screen::line(table::DISTANCE_HEAD);
+    for round_trip in &args.round_trip {
+        let others = args
+            .compare
+            .iter()
+            .map(|path| (path.clone(), path.display().to_string()));
+        for (program, name) in [(args.program()?, String::new())].into_iter().chain(others) {
+            let dir = TempDir::with_prefix_in("bench-", results_dir())?;
+            let (program, dir) = (program.canonicalize()?, dir.path().canonicalize()?);
+            let loss = if *round_trip > 0 { args.loss } else { 0.0 };
+            let times = distance::measure(&program, &dir.join("nodes"), *round_trip, loss).await?;
+            screen::line(&table::distance(*round_trip, &times, &name));
+        }
+    }
+    Ok(())
+}
+
 /// Starts a cluster of each build.
 async fn start(
     args: &Args,
     curves: &[Curve],
     (keystore, signatures): (&str, &'static str),
 ) -> Result<Vec<Build>, Error> {
-    let own = match &args.quorate {
-        Some(program) => program.clone(),
-        None => env::current_exe()?.with_file_name("quorate"),
-    };
+    let own = args.program()?;
     let others = args
         .compare
         .iter()

@@ -5,10 +5,12 @@
 
 mod audit;
 mod baker;
+mod cables;
 mod config;
 mod context;
 mod control_group;
 mod copies;
+pub(crate) mod distance;
 mod error;
 mod journal;
 mod load;

@@ -1,9 +1,12 @@
 //! Prints the figures as a table, and as one line of JSON.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::failover::Failover;
-use super::{OTHER, Row};
+use super::{OTHER, Row, percentile};
+use crate::real::distance::Times;
 use crate::screen;
 
 const HEAD: &str = "\
@@ -12,6 +15,31 @@ Times in milliseconds.
                             |       | one request after another     |                               | processor time
                             |       | to the leader | to a follower | 16 connections 64 connections | per signature
 keystore signatures    key  | limit |   p50     p99 |   p50     p99 |   per s    p50   per s    p50 | leader follower";
+
+pub(super) const DISTANCE_HEAD: &str = "\
+Times in milliseconds: median / longest.
+
+| round trip | `deterministic` | `recorded` | shared key | through a follower | failed | elections | after a pulled cable |
+|---|---|---|---|---|---|---|---|";
+
+/// Returns the row for one round trip. `other` names another build.
+pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
+    let spread = |times: &Vec<Duration>| {
+        let times: Vec<_> = times
+            .iter()
+            .map(|time| time.as_secs_f64() * 1_000.0)
+            .collect();
+        format!(
+            "{:.0} / {:.0}",
+            percentile(&times, 50),
+            percentile(&times, 100)
+        )
+        .replace("NaN / NaN", "none")
+    };
+    let signatures = times.signatures.each_ref().map(spread).join(" | ");
+    let (failed, elections, pauses) = (times.failed, times.elections, spread(&times.pauses));
+    format!("| {round_trip} | {signatures} | {failed} | {elections} | {pauses} | {other}")
+}
 
 /// Prints everything to standard output.
 pub(super) fn print(rows: &[Row], failovers: &[Failover]) {

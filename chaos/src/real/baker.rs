@@ -87,6 +87,14 @@ impl Baker {
         Decision::Undecided
     }
 
+    /// Requests a signature from one node, once.
+    pub(crate) async fn is_signed_by(&self, node: u64, key: &PublicKey, message: &[u8]) -> bool {
+        match self.clients.iter().find(|(id, _)| *id == node) {
+            Some((_, client)) => self.request(node, client, key, message).await == Decision::Signed,
+            None => false,
+        }
+    }
+
     async fn request(
         &self,
         node: u64,

@@ -11,6 +11,8 @@ use super::test_keys::BAKER;
 /// Settings that a scenario adds to every `node.toml`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
+    /// Whether the nodes write no audit file.
+    pub(crate) without_audit: bool,
     /// Lines before the first section.
     pub(crate) top: Vec<String>,
     /// Lines in the section `[times]`.
@@ -28,9 +30,14 @@ pub(crate) fn write(file: &Path, ports: Ports, settings: &Settings) -> Result<()
         lines(&settings.times),
         lines(&settings.sections),
     );
+    let audit = if settings.without_audit {
+        ""
+    } else {
+        "audit_file = \"audit.jsonl\"\n"
+    };
     let text = format!(
         "# Written by `quorate-chaos run`; deploy/node.toml explains each line.\n\
-         data_dir = \"data\"\naudit_file = \"audit.jsonl\"\n{top}\n\
+         data_dir = \"data\"\n{audit}{top}\n\
          [peers]\nlisten = \"127.0.0.1:{peers}\"\n\n\
          [signer]\nlisten = \"127.0.0.1:{signer}\"\nbakers = [\"{BAKER}\"]\n\n\
          [ops]\nlisten = \"127.0.0.1:{ops}\"\n\n\

@@ -19,7 +19,7 @@ use super::journal::Journal;
 use super::load::Load;
 use super::machine::DiskKind;
 use super::measure;
-use super::network::Network;
+use super::network::{Network, Requests};
 use super::test_keys::{TestKey, TestKeys};
 use super::world::{NODES, PATIENCE, World};
 use crate::results::Measured;
@@ -90,6 +90,28 @@ impl ScenarioContext {
     ) -> Result<(), ScenarioError> {
         self.machines(disk_kind, settings)?;
         self.create_cluster().await
+    }
+
+    /// Like [`Self::cluster_with`], with lossy disks and in a network. A power cut then also silences the machine.
+    pub(crate) async fn cluster_with_power(
+        &mut self,
+        settings: &Settings,
+    ) -> Result<(), ScenarioError> {
+        self.machines(DiskKind::Lossy, settings)?;
+        self.connect(Requests::Direct)?;
+        self.create_cluster().await
+    }
+
+    /// Gives each new machine a network namespace.
+    pub(crate) fn connect(&mut self, requests: Requests) -> Result<(), ScenarioError> {
+        let mut network = Network::create()?;
+        for id in NODES {
+            network.connect(self.world_mut()?.machine_mut(id)?)?;
+        }
+        let config = self.directory.join("haproxy.cfg");
+        network.balance(self.world()?.machines(), requests, &config)?;
+        self.network = Some(network);
+        Ok(())
     }
 
     /// Creates a cluster on new machines: `init`, `cluster bootstrap`, `key enroll`, and bakers.

@@ -1,66 +1,94 @@
 //! A network for one scenario. Each node has its own network namespace, and the load balancer too.
-//! Links can be cut in one direction, and can lose, delay and reorder packets.
+//! Their [cables](super::cables) can be long, cut in one direction, and lose packets.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
 
 use cli::dev::ports::Ports;
+use parking_lot::MutexGuard;
 use raft_store::disk;
 use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tun_tap::{Iface, Mode};
 
+use super::cables::{Cables, Conditions};
 use super::error::ScenarioError;
 use super::machine::Machine;
 use super::scenario::Need;
 use super::world::NODES;
 
-/// What the machine must have.
-pub(crate) const NEEDS: &[Need] = &[
+/// What the machine must have for a network of machines with lossy disks.
+pub(crate) const WITH_DISKS: &[Need] = &[
+    Need::Fuse,
     Need::Root,
+    Need::File("/dev/net/tun", "a kernel with TUN devices"),
     Need::File("/usr/bin/nsenter", "util-linux"),
     Need::File("/usr/sbin/ip", "iproute2"),
-    Need::File("/usr/sbin/iptables", "iptables"),
     Need::File("/usr/sbin/haproxy", "haproxy"),
 ];
+
+/// The same for plain disks.
+pub(crate) const NEEDS: &[Need] = WITH_DISKS.split_at(1).1;
+
+/// Which node gets a request.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Requests {
+    /// The one that the configuration in `deploy/` chooses.
+    Balanced,
+    /// The one that the baker asks, as on loopback.
+    Direct,
+}
 
 /// The load balancer. Each host has the address `10.0.0.HOST`, and those of the nodes are their IDs.
 pub(crate) const LOAD_BALANCER: u64 = 9;
 
 const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 
+/// How HAProxy passes a request to one node. Its own errors become 502, as for the baker.
+const DIRECT: &str = "    retries 0
+    http-reuse never
+    http-response set-var(txn.from_node) bool(true)
+    http-after-response set-status 502 if !{ var(txn.from_node) -m bool }
+";
+
 /// A network with a load balancer. Dropping it removes both.
 #[derive(Debug)]
 pub(crate) struct Network {
     /// The namespace of each host. It exists as long as something uses it.
     namespaces: BTreeMap<u64, File>,
+    cables: Cables,
     load_balancer: Option<Child>,
 }
 
 impl Network {
-    /// Creates the namespaces, and connects them with a switch in that of the load balancer.
+    /// Creates the namespaces, and connects them.
     pub(crate) fn create() -> Result<Self, ScenarioError> {
-        let hosts = NODES.into_iter().chain([LOAD_BALANCER]);
-        let namespaces = hosts.map(|host| Ok((host, namespace()?)));
+        let (mut namespaces, mut devices) = (BTreeMap::new(), BTreeMap::new());
+        for host in NODES.into_iter().chain([LOAD_BALANCER]) {
+            let namespace = namespace()?;
+            let device = device(&namespace)
+                .map_err(|error| ScenarioError::Missing(format!("no TUN device: {error}")));
+            devices.insert(host, Arc::new(device?));
+            namespaces.insert(host, namespace);
+        }
         let network = Self {
-            namespaces: namespaces.collect::<Result<_, ScenarioError>>()?,
+            namespaces,
+            cables: Cables::connect(&devices),
             load_balancer: None,
         };
-        let switch = format!(
-            "ip link add switch type bridge; ip address add 10.0.0.{LOAD_BALANCER}/24 dev switch; ip link set switch up"
-        );
-        network.run(LOAD_BALANCER, &switch)?;
-        for id in NODES {
-            let node = network.path(id)?;
-            let link = format!(
-                "ip link add node{id} type veth peer name eth0 netns {node}; ip link set node{id} master switch up"
+        for host in devices.keys() {
+            let address = format!(
+                "ip address add 10.0.0.{host}/24 dev eth0; ip link set eth0 up; ip link set lo up"
             );
-            network.run(LOAD_BALANCER, &link)?;
-            let address = format!("ip address add 10.0.0.{id}/24 dev eth0; ip link set eth0 up");
-            network.run(id, &address)?;
+            network.run(*host, &address)?;
         }
         Ok(network)
     }
@@ -85,6 +113,9 @@ impl Network {
             .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
             .map_err(ScenarioError::file(&program))?;
         machine.process_mut().program = program;
+        self.conditions()
+            .disks
+            .extend(machine.disk().map(|disk| (id, disk)));
         Ok(())
     }
 
@@ -94,6 +125,7 @@ impl Network {
     pub(crate) fn balance(
         &mut self,
         machines: &[Machine],
+        requests: Requests,
         file: &Path,
     ) -> Result<(), ScenarioError> {
         let mut sockets = Vec::new();
@@ -116,15 +148,21 @@ impl Network {
                 &format!("{host}:6732 check port 7201"),
                 &format!("{host}:{signer} check port {ops}"),
             );
-            bind.push_str(&listen(signer)?);
-            let health = listen(ops)?;
-            text.push_str(&format!(
-                "\nlisten {host}\n{health}    server node {host}:{ops}\n"
-            ));
+            let mut direct = |port| {
+                let bind = listen(port)?;
+                Ok::<_, ScenarioError>(format!(
+                    "\nlisten port{port}\n{bind}{DIRECT}    server node {host}:{port}\n"
+                ))
+            };
+            text.push_str(&direct(ops)?);
+            match requests {
+                Requests::Direct => text.push_str(&direct(signer)?),
+                Requests::Balanced => bind.push_str(&listen(signer)?),
+            }
         }
         let text = text
             .replace("    user haproxy\n    group haproxy\n", "")
-            .replace("    bind 127.0.0.1:6732\n", &bind);
+            .replace("frontend baker\n", &format!("frontend baker\n{bind}"));
         disk::write_atomically(file, &[text.as_bytes()]).map_err(ScenarioError::file(file))?;
         let haproxy = self
             .command(LOAD_BALANCER)?
@@ -138,37 +176,38 @@ impl Network {
         Ok(())
     }
 
+    /// Returns what the cables do, to change it.
+    pub(crate) fn conditions(&self) -> MutexGuard<'_, Conditions> {
+        self.cables.conditions()
+    }
+
     /// Drops all packets from one host to another.
-    pub(crate) fn cut(&self, from: u64, to: u64) -> Result<(), ScenarioError> {
-        let rule = format!("iptables -A INPUT -s 10.0.0.{from} -j DROP");
-        self.run(to, &rule).map(drop)
+    pub(crate) fn cut(&self, from: u64, to: u64) {
+        self.conditions().cut.insert((from, to));
     }
 
-    /// Drops some packets to each node. Delays and reorders those that it sends if the kernel can do
-    /// that, and returns whether it can.
-    pub(crate) fn disturb(&self) -> Result<bool, ScenarioError> {
-        let mut delayed = true;
-        for id in NODES {
-            let loss = "iptables -A INPUT -m statistic --mode random --probability 0.05 -j DROP";
-            self.run(id, loss)?;
-            let netem = "tc qdisc add dev eth0 root netem delay 10ms 5ms reorder 25%";
-            delayed &= self.run(id, netem).is_ok();
-        }
-        Ok(delayed)
+    /// Drops all packets from and to a host.
+    pub(crate) fn pull_cable(&self, host: u64) {
+        let ways = self
+            .namespaces
+            .keys()
+            .flat_map(|other| [(host, *other), (*other, host)]);
+        self.conditions().cut.extend(ways);
     }
 
-    /// Ends all faults, and returns how many packets were dropped.
-    pub(crate) fn heal(&self) -> Result<u64, ScenarioError> {
-        let mut dropped = 0_u64;
-        for host in self.namespaces.keys() {
-            let rules =
-                "iptables -vxnL INPUT; iptables -F INPUT; tc qdisc del dev eth0 root 2>&- || true";
-            let rules = self.run(*host, rules)?;
-            let counts = rules.lines().filter(|line| line.contains(" DROP "));
-            let counts = counts.filter_map(|line| line.split_whitespace().next()?.parse().ok());
-            dropped = counts.fold(dropped, u64::saturating_add);
-        }
-        Ok(dropped)
+    /// Moves these hosts apart.
+    pub(crate) fn move_apart(&self, hosts: &[u64], round_trip_ms: u64, lost_percent: f64) {
+        let mut conditions = self.conditions();
+        conditions.far = hosts.iter().copied().collect();
+        conditions.round_trip = Duration::from_millis(round_trip_ms);
+        conditions.lost_percent = lost_percent;
+    }
+
+    /// Ends all cuts, and returns how many packets were dropped since the last time.
+    pub(crate) fn heal(&self) -> u64 {
+        let mut conditions = self.conditions();
+        conditions.cut.clear();
+        std::mem::take(&mut conditions.dropped)
     }
 
     /// Runs shell commands in the namespace of a host, and returns their output.
@@ -203,7 +242,20 @@ impl Drop for Network {
             // If this fails, the kernel kills it when this thread ends.
             drop(haproxy.kill().and_then(|()| haproxy.wait()));
         }
+        for host in self.namespaces.keys() {
+            drop(self.run(*host, "ip link delete eth0"));
+        }
     }
+}
+
+/// Creates the device `eth0` in a namespace. Only a thread enters it, so this process stays where it is.
+fn device(namespace: &File) -> io::Result<Iface> {
+    let create = || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        Iface::without_packet_info("eth0", Mode::Tun)
+    };
+    let created = thread::scope(|scope| scope.spawn(create).join());
+    created.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Creates a network namespace. It has a name only until it is open, so that nothing remains of an

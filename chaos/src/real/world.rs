@@ -275,6 +275,13 @@ impl World {
         Ok(())
     }
 
+    /// Returns whether a node passes a health check.
+    pub(crate) async fn passes(&self, id: u64, check: &str) -> Result<bool, ScenarioError> {
+        let url = format!("{}/{check}", self.machine(id)?.process().ops_url());
+        let answer = http()?.get(url).send().await;
+        Ok(answer.is_ok_and(|answer| answer.status().is_success()))
+    }
+
     /// Returns the events of all audit files.
     pub(crate) fn audits(&self) -> Result<Vec<Line>, ScenarioError> {
         let mut lines = Vec::new();

@@ -2,12 +2,13 @@
 //! may reach other nodes than the leader does.
 
 use node::audit::monotonic_us;
+use node::peers::transport::PACKET_MAX;
 
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
-use crate::real::network::{LOAD_BALANCER, NEEDS, Network};
+use crate::real::network::{LOAD_BALANCER, NEEDS, Requests};
 use crate::real::scenario::{LIMIT, Scenario};
 use crate::real::world::NODES;
 
@@ -22,65 +23,106 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "bad network",
-        text: "The network loses 5% of all packets, and delays and reorders the others if the kernel can do that.",
+        text: "The network loses 5% of all packets, and delays the others.",
         needs: NEEDS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(disturbed(context)),
+    },
+    Scenario {
+        name: "far nodes",
+        text: "The nodes are 120 ms apart from the start. Then they and the load balancer are 300 ms apart, 2% of the packets \
+                are lost, and the cable of the leader is pulled.",
+        needs: NEEDS,
+        must_fail: false,
+        limit: LIMIT,
+        run: |context| Box::pin(far(context)),
     },
 ];
 
 /// Signatures with every key during a fault.
 const DURING: usize = 5;
 
+const HOSTS: [u64; 4] = [NODES[0], NODES[1], NODES[2], LOAD_BALANCER];
+
+/// Once a minute, a node opens a connection to watch each peer.
+const CONNECTIONS_MAX: u64 = 1;
+
+/// The bytes of a packet before its TCP options and data.
+const HEADERS: usize = 40;
+
 async fn cut(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    connected_cluster(context).await?;
+    connected_cluster(context, 0).await?;
     for (to_follower, to_leader) in [(true, true), (true, false), (false, true)] {
         let (leader, followers) = context.world()?.roles().await?;
         let follower = context.one_of(&followers)?;
         let began_us = monotonic_us();
         let network = context.network()?;
         for node in NODES.into_iter().filter(|node| *node != follower) {
-            network.cut(LOAD_BALANCER, node)?;
+            network.cut(LOAD_BALANCER, node);
         }
         if to_follower {
-            network.cut(leader, follower)?;
+            network.cut(leader, follower);
         }
         if to_leader {
-            network.cut(follower, leader)?;
+            network.cut(follower, leader);
         }
         context.wait_for_signatures(DURING).await?;
-        end(context, began_us, "network cut", &[leader, follower], "").await?;
+        end(context, began_us, "network cut", &[leader, follower]).await?;
     }
     Ok(())
 }
 
 async fn disturbed(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    connected_cluster(context).await?;
+    connected_cluster(context, 0).await?;
     let began_us = monotonic_us();
-    let delayed = match context.network()?.disturb()? {
-        true => ", the others were delayed",
-        false => "; this kernel cannot delay the others",
-    };
+    context.network()?.move_apart(&HOSTS, 20, 5.0);
     context.wait_for_signatures(DURING).await?;
-    end(context, began_us, "bad network", &NODES, delayed).await
+    context.network()?.move_apart(&[], 0, 0.0);
+    end(context, began_us, "bad network", &NODES).await
+}
+
+async fn far(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+    connected_cluster(context, 120).await?;
+    let network = context.network()?;
+    let between_nodes = |(from, to): &(u64, u64)| NODES.contains(from) && NODES.contains(to);
+    network.conditions().connections.clear();
+    network.move_apart(&HOSTS, 300, 0.0);
+    context.wait_for_signatures(2).await?;
+    let mut connections = network.conditions().connections.clone();
+    connections.retain(|way, count| between_nodes(way) && *count > CONNECTIONS_MAX);
+    let mut large = network.conditions().largest.clone();
+    large.retain(|way, bytes| {
+        between_nodes(way) && *bytes > usize::from(PACKET_MAX).saturating_add(HEADERS)
+    });
+    if !connections.is_empty() || !large.is_empty() {
+        let text = format!(
+            "the nodes opened connections ({connections:?}), or sent large packets ({large:?})"
+        );
+        return Err(ScenarioError::step(text));
+    }
+    network.move_apart(&HOSTS, 300, 2.0);
+    let leader = context.world()?.leader().await?;
+    let began_us = monotonic_us();
+    network.pull_cable(leader);
+    context.wait_for_signatures(2).await?;
+    network.move_apart(&NODES, 120, 0.0);
+    end(context, began_us, "pulled cable of a far leader", &[leader]).await
 }
 
 /// Starts a cluster behind a load balancer, with a network namespace for each node.
-async fn connected_cluster(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
+async fn connected_cluster(
+    context: &mut ScenarioContext,
+    round_trip_ms: u64,
+) -> Result<(), ScenarioError> {
     let settings = Settings {
         // Each cut needs a transfer.
         times: vec!["transfer_interval_ms = 1000".to_owned()],
         ..Settings::default()
     };
     context.machines(DiskKind::Plain, &settings)?;
-    let mut network = Network::create()?;
-    for id in NODES {
-        network.connect(context.world_mut()?.machine_mut(id)?)?;
-    }
-    let config = context.directory().join("haproxy.cfg");
-    network.balance(context.world()?.machines(), &config)?;
-    context.network = Some(network);
+    context.connect(Requests::Balanced)?;
+    context.network()?.move_apart(&NODES, round_trip_ms, 0.0);
     context.create_cluster().await
 }
 
@@ -90,13 +132,12 @@ async fn end(
     began_us: u64,
     name: &str,
     nodes: &[u64],
-    more: &str,
 ) -> Result<(), ScenarioError> {
-    let dropped = context.network()?.heal()?;
+    let dropped = context.network()?.heal();
     if dropped == 0 {
         return Err(ScenarioError::no_effect(name, "no packet was dropped"));
     }
-    let proof = format!("{dropped} packets were dropped{more}");
+    let proof = format!("{dropped} packets were dropped");
     let fault = context.fault(began_us, name, nodes, &proof);
     context.fault_ended(fault);
     context.world_mut()?.ready(&NODES).await?;

@@ -3,11 +3,12 @@
 use lossyfs::Survival;
 use rand::RngExt as _;
 
+use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
+use crate::real::network::WITH_DISKS;
 use crate::real::power::{Fsync, MODES};
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::scenario::{LIMIT, Scenario};
 use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -15,7 +16,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "power cut of the leader",
         text: "The leader's machine loses power under load, four times. Its disk loses all, some, or random parts of the \
                 unsynced writes.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(of_the_leader(context)),
@@ -23,7 +24,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut of a follower",
         text: "A follower's machine loses power under load, four times, with each way to lose unsynced writes.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(of_a_follower(context)),
@@ -31,7 +32,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut of two",
         text: "Two machines lose power at the same time. Nothing is signed until one of them returns.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(of_two(context)),
@@ -39,7 +40,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut of all three",
         text: "All machines lose power under load, three times. Each disk loses unsynced writes in another way.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(of_all(context)),
@@ -47,7 +48,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut at a chosen fsync",
         text: "A machine loses power just before or after a chosen fsync, for several fsyncs of the leader and a follower.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(at_an_fsync(context)),
@@ -58,7 +59,7 @@ pub(crate) const ALL: &[Scenario] = &[
 const BETWEEN: usize = 6;
 
 async fn of_the_leader(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.cluster_with_power(&Settings::default()).await?;
     for survival in MODES {
         let leader = context.world()?.leader().await?;
         one(context, "power cut of the leader", leader, survival).await?;
@@ -67,7 +68,7 @@ async fn of_the_leader(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 }
 
 async fn of_a_follower(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.cluster_with_power(&Settings::default()).await?;
     for survival in MODES {
         let (_, followers) = context.world()?.roles().await?;
         let follower = context.one_of(&followers)?;
@@ -91,7 +92,7 @@ async fn one(
 }
 
 async fn of_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.cluster_with_power(&Settings::default()).await?;
     for (number, survival) in MODES.into_iter().enumerate() {
         let (leader, followers) = context.world()?.roles().await?;
         let (name, kill_after_cut) = match number % 2 {
@@ -110,7 +111,7 @@ async fn of_two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 }
 
 async fn of_all(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.cluster_with_power(&Settings::default()).await?;
     for survival in [Survival::Drop, Survival::Torn, Survival::Random] {
         let cut = context.cut_power("power cut of all three", &NODES)?;
         context.restore_power(cut, survival)?;
@@ -121,7 +122,7 @@ async fn of_all(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 }
 
 async fn at_an_fsync(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.cluster_with_power(&Settings::default()).await?;
     for number in 0..6 {
         let (leader, followers) = context.world()?.roles().await?;
         let n = context.random.random_range(1..60);

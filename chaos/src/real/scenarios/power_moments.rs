@@ -11,8 +11,8 @@ use rand::RngExt as _;
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
-use crate::real::machine::DiskKind;
-use crate::real::scenario::{LIMIT, Need, Scenario};
+use crate::real::network::WITH_DISKS;
+use crate::real::scenario::{LIMIT, Scenario};
 use crate::real::world::{NODES, PATIENCE};
 use node::audit::monotonic_us;
 
@@ -21,7 +21,7 @@ pub(crate) const ALL: &[Scenario] = &[
         name: "killed, restarted, then power cut",
         text: "A killed node leaves unsynced writes in the page cache. It reads them after its restart, and then loses \
                 power. It must have synced them before it acknowledged anything.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(page_cache_trap(context)),
@@ -29,7 +29,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut during a snapshot",
         text: "Machines lose power while they write a snapshot and purge the log.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(during_a_snapshot(context)),
@@ -37,7 +37,7 @@ pub(crate) const ALL: &[Scenario] = &[
     Scenario {
         name: "power cut during a leader's return",
         text: "A killed leader returns. While it catches up, its machine or that of the new leader loses power.",
-        needs: &[Need::Fuse],
+        needs: WITH_DISKS,
         must_fail: false,
         limit: LIMIT,
         run: |context| Box::pin(during_a_return(context)),
@@ -45,7 +45,7 @@ pub(crate) const ALL: &[Scenario] = &[
 ];
 
 async fn page_cache_trap(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.cluster_with_power(&Settings::default()).await?;
     for round in 0..4 {
         let (leader, followers) = context.world()?.roles().await?;
         let nodes = match round % 2 {
@@ -102,7 +102,7 @@ async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), Scenario
         sections: vec![format!("[snapshots]\nevery_entries = {SNAPSHOT_EVERY}\n")],
         ..Settings::default()
     };
-    context.cluster_with(DiskKind::Lossy, &settings).await?;
+    context.cluster_with_power(&settings).await?;
     for survival in [
         Survival::Drop,
         Survival::Torn,
@@ -142,7 +142,7 @@ async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(),
 }
 
 async fn during_a_return(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    context.cluster(DiskKind::Lossy).await?;
+    context.cluster_with_power(&Settings::default()).await?;
     for round in 0..4 {
         let old = context.world()?.leader().await?;
         let began_us = monotonic_us();
