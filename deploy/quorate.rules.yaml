@@ -145,7 +145,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: If one more node fails, Quorate cannot sign
-          description: A node is down, or lacks a key. `quorate cluster status` names it.
+          description: A node is down, stores nothing, cannot be reached or lacks a key. `quorate cluster status` names it. Restart no other node.
 
       - alert: QuorateNodeDown
         # If the nodes hear from each other, the target is an old address, and QuorateNotMonitored fires.
@@ -191,8 +191,10 @@ groups:
           description: A disk, a machine or the network is too slow. `quorate cluster status` shows the time of the last fsync.
 
       - alert: QuorateSlow
+        # A forwarded signature needs three round trips, a lost packet two more, and each bucket is twice as wide as the last.
         expr: |
-          histogram_quantile(0.99, sum by (job, le) (rate(quorate_request_duration_seconds_bucket{path!="for_peer"}[5m]))) > 0.5
+          histogram_quantile(0.99, sum by (job, le) (rate(quorate_request_duration_seconds_bucket{path!="for_peer"}[5m])))
+            > 0.5 + 8 * clamp(max by (job) (quantile_over_time(0.5, quorate_raft_peer_round_trip_seconds[5m])) or 0 * max by (job) (quorate_raft_term), 0, 0.3)
         for: 5m
         labels: { severity: ticket }
         annotations:

@@ -58,6 +58,19 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateSlow",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateFailures",alertstate="firing",job="quorate",reason="timeout",severity="ticket"}', value: 1 }
 
+  - name: the nodes are 300 ms apart, which explains the time of their signatures
+    interval: 15s
+    input_series:
+      - { series: 'quorate_raft_term{job="quorate"}', values: "1x100" }
+      - { series: 'quorate_raft_peer_round_trip_seconds{job="quorate",instance="n1",peer="2"}', values: "0.3x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="forwarded",le="1.024"}', values: "0x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="forwarded",le="2.048"}', values: "0+1x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="forwarded",le="+Inf"}', values: "0+1x100" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples: []
+
   - name: a small baker is off
     interval: 15s
     input_series:
