@@ -107,7 +107,7 @@ fn a_node_that_works_is_not_given_up_by_mistake() {
     site.until(2, "cluster status", "0 of 3 nodes may fail");
     refused(
         &format!("{} --yes", line.trim()),
-        "cannot sign without it now",
+        "no node of its cluster may fail now",
     );
     refused(
         "setup --address 10.0.0.2 --name berlin",

@@ -15,7 +15,7 @@ use super::signing::{Evidence, Outlook, Signing};
 use super::today::{KeyToday, Today};
 use super::types::{KeyPolicyReport, KeyReport, KeyReports, NodeReport, Status, UnsignedRequest};
 use super::{Admin, clocks, half_dead};
-use crate::cluster::{Capabilities, OldNode, View, responds};
+use crate::cluster::{Capabilities, OldNode, Stuck, View, responds};
 use crate::metrics::Recent;
 use crate::peers::peer_table::PeerState;
 
@@ -266,6 +266,11 @@ fn signing(admin: &Admin, status: &Status, recent: &Recent) -> Signing {
     };
     if let Some(problem) = status.stake_at_risk().or_else(|| status.cannot_sign()) {
         return problem;
+    }
+    let why = |id| admin.cluster.view().borrow().stuck.get(&id).copied();
+    if status.leader.and_then(why) == Some(Stuck::Behind) {
+        let reason = "no majority stores new entries; `quorate cluster status` names the nodes";
+        return Signing::new(Outlook::Bad, "your baker gets no signatures", reason);
     }
     let now_s = clocks::leader_clock(&admin.cluster.view().borrow()).as_secs();
     let uptime = admin.metrics.uptime();

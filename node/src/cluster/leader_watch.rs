@@ -47,7 +47,12 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
             if std::mem::replace(&mut term, view.term) != view.term || view.is_leader {
                 since = Instant::now();
             }
-            since.elapsed().min(inner.silence())
+            // Half a round trip early, so that the question arrives when the other node misses the leader.
+            let on_the_way = view.stretch(Duration::ZERO, 1).div_f32(2.0);
+            since
+                .elapsed()
+                .min(inner.silence())
+                .saturating_add(on_the_way)
         };
         inner.miss_leader(term_since).await;
         inner.elect_next(&raft_node).await;

@@ -153,12 +153,13 @@ impl Inner {
             .get(&node)?
             .criteria()
             .is_superset(&own.criteria());
-        // A node that gives way again and again, such as one with an SD card, must not get the leadership back each time.
-        let was_tried = self
-            .transfer
-            .lock()
-            .is_some_and(|last| last.to == node && last.started.elapsed() < RETURN_AFTER);
-        (last.duration_since(first) >= needed && is_far && is_able && !was_tried).then_some(node)
+        // A node that fails again and again, such as one with an SD card, must not get the leadership back each time.
+        let mut tried_at = self.nearer_at.lock();
+        let was_tried = tried_at.is_some_and(|at| at.elapsed() < RETURN_AFTER);
+        (last.duration_since(first) >= needed && is_far && is_able && !was_tried).then(|| {
+            *tried_at = Some(Instant::now());
+            node
+        })
     }
 
     /// Returns whether this node passes its own candidate filter, and no order to stop has come.

@@ -122,6 +122,8 @@ struct Inner {
     leads_since: Mutex<Option<Instant>>,
     /// The follower through which the last requests to this leader came.
     asker: Mutex<Option<Asker>>,
+    /// When this node last tried to hand over to such a follower.
+    nearer_at: Mutex<Option<Instant>>,
     /// The number of the last hello.
     sequence: Mutex<u64>,
     tasks: Mutex<JoinSet<()>>,

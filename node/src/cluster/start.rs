@@ -89,6 +89,7 @@ impl Cluster {
             old_nodes: Mutex::default(),
             leads_since: Mutex::default(),
             asker: Mutex::default(),
+            nearer_at: Mutex::default(),
             sequence: Mutex::default(),
             tasks: Mutex::new(JoinSet::new()),
         });

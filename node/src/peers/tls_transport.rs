@@ -184,6 +184,10 @@ impl PeerClient {
         if let Some(connecting) = current.as_ref().filter(is_usable) {
             return connecting.clone();
         }
+        if std::ptr::eq(lane, &raw const self.messages) {
+            // It is mostly idle, so it would not notice that it was lost too.
+            *self.forwarded.lock() = None;
+        }
         let (tls, members) = (Arc::clone(&self.tls), self.members.clone());
         let address = self.address.clone();
         let connecting = async move {

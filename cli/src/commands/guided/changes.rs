@@ -49,6 +49,6 @@ pub(super) async fn check_restart(
         return Err(ExitError::failed(what));
     }
     let is_needed = status.may_fail == Some(0) && status.nodes.len() > 1;
-    let question = "No node may fail now, so nothing is signed while this one restarts. Continue?";
+    let question = "No node may fail now, so signing may stop while this one restarts. Continue?";
     talk::require(question, yes || !is_needed, "nothing was changed.").await
 }

@@ -27,7 +27,7 @@ pub(super) async fn give_up(
         let name = status.own_name();
         if may_fail == 0 {
             return Err(ExitError::failed(format!(
-                "this machine is {name}, and its cluster cannot sign without it now. Nothing was changed.\n\
+                "this machine is {name}, and no node of its cluster may fail now. Nothing was changed.\n\
                      `quorate check` says which node to start or replace first."
             )));
         }
