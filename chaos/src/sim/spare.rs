@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use node::cluster::Cluster;
 use tokio::time::{Instant, sleep};
 
 use super::dice::{Dice, RngStream};
@@ -73,8 +74,7 @@ pub(super) async fn try_promise(
         }
         if began.elapsed() > BOUND.saturating_mul(3) {
             end(harm.take());
-            return world
-                .add_unexplained("no status says for long that a node may fail".to_owned());
+            return explain(world);
         }
         sleep(Duration::from_millis(100)).await;
     }
@@ -106,4 +106,20 @@ pub(super) async fn try_promise(
     }
     end(harm);
     world.history.fault_ended(fault);
+}
+
+/// Reports that no status stays green. That is right only if the operator has left a key that no node can sign with.
+fn explain(world: &World) {
+    let running = world.hosts().into_iter().filter_map(|host| host.running());
+    let nodes: Vec<_> = running.map(|running| running.cluster).collect();
+    let lacks_key = |node: &Cluster| node.capabilities().can_sign.values().any(|can| !can);
+    if !nodes.iter().all(lacks_key) {
+        let views = nodes.iter().map(|node| node.view().borrow().clone());
+        let seen: Vec<_> = views
+            .map(|view| (view.me, view.leader, view.stuck, view.unreachable))
+            .collect();
+        world.add_unexplained(format!(
+            "no status says for long that a node may fail: {seen:?}"
+        ));
+    }
 }

@@ -91,6 +91,13 @@ impl CommandSender {
                 }
                 // An earlier attempt may have succeeded and raised the generation.
                 Reply::Refused(_) if is_unknown => break,
+                // So may a copy of this one, which the network has made.
+                Reply::Refused(Refusal::Generation { expected, actual })
+                    if self.world.plan.conditions.twice > 0
+                        && actual.checked_sub(expected) == Some(1) =>
+                {
+                    break;
+                }
                 Reply::Refused(_) => {
                     self.write_reply(number, OperatorReply::Refused);
                     return None;

@@ -251,7 +251,7 @@ impl Operator {
             let now = running.cluster.view().borrow().clone();
             Some(now.voters.contains(&new.node()?) && !now.voters.contains(&old.node()?))
         };
-        for wait in 0..500 {
+        for wait in 0..1_500 {
             if votes() == Some(true) && old.running().is_none() {
                 break;
             }
@@ -315,7 +315,15 @@ pub async fn settle(world: &Arc<World>) -> Vec<Machine> {
         if let Some(voters) = voters(world).filter(|voters| {
             let hosts = world.hosts();
             let mut running = hosts.iter().filter(|host| host.running().is_some());
-            running.all(|host| voters.contains(&host.machine) || !knows_any(world, host, voters))
+            // A leader that was just elected may have a command that it has not applied yet.
+            let is_applied = |host: &Arc<Host>| {
+                let view = host.running().map(|it| it.cluster.view().borrow().clone());
+                view.is_some_and(|view| !view.is_leader || view.applied == view.last_log)
+            };
+            running.all(|host| match voters.contains(&host.machine) {
+                true => is_applied(host),
+                false => !knows_any(world, host, voters),
+            })
         }) {
             return voters;
         }
