@@ -202,7 +202,11 @@ impl Pages for Admin {
     }
 
     fn haproxy(&self) -> Option<String> {
-        load_balancers::haproxy(&self.config, &status(self).hosts())
+        let status = status(self);
+        let mut hosts = status.hosts();
+        // HAProxy asks the first one, so an operator chooses it by fetching the file there.
+        hosts.sort_by_key(|(_, host)| !status.member.starts_with(&format!("{host}:")));
+        load_balancers::haproxy(&self.config, &hosts)
     }
 
     fn not_baking(&self) -> Option<String> {

@@ -124,7 +124,8 @@ fn the_last_machine_or_its_backup_continues() {
     site.kill(3);
     site.until(1, "cluster status", "reaches no majority");
     let silent = "
-        n2 (10.0.0.2) and n3 (10.0.0.3) do not answer, so nothing is signed.
+        n2 (10.0.0.2) and n3 (10.0.0.3) do not answer, so this machine signs nothing.
+        They may still sign, if only the network is down. Look at them first.
         If they can come back, start them. Nothing is lost, and this machine continues.";
     assert!(
         site.script(1, SCRIPT)
@@ -312,6 +313,10 @@ fn a_new_node_gets_the_times_of_the_others() {
         .sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg")
         .unwrap();
     assert!(served.contains("timeout server 4500ms"), "{served}");
+    assert!(
+        served.find("server n3") < served.find("server n1"),
+        "{served}"
+    );
     assert!(
         !site
             .script(1, "cluster status")

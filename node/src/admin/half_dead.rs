@@ -21,7 +21,7 @@ pub(crate) fn stuck(view: &View) -> impl Iterator<Item = String> {
         }
         Stuck::Behind => format!(
             "node {id} answers, but is behind with its entries; keep the other nodes running. If it does not catch \
-             up, run `quorate check` on node {id}"
+             up, read `journalctl -u quorate` on node {id}"
         ),
     })
 }
@@ -39,8 +39,8 @@ pub(super) fn links(view: &View, times: &Times) -> Vec<String> {
         let address = address.or_else(|| Some(&view.members.get(&to)?.address));
         if let Some(address) = address.filter(|_| !cut.is_empty()) {
             warnings.push(format!(
-                "{} cannot reach node {to} at {address}, although it runs; keep the other nodes running. Check that node \
-                 {to} still has this address, that the firewalls let this port through, and the MTU",
+                "{} cannot reach node {to} at {address}, although it runs; keep the other nodes running. If node {to} \
+                 has a new address, run `quorate setup` there. Otherwise check the firewalls for this port, and the MTU",
                 cut.join(" and ")
             ));
         }

@@ -30,7 +30,7 @@ pub(super) async fn leave(
 ) -> Result<OctezNode, ExitError> {
     let silent = status.nodes.iter().filter(|node| node.role == "unknown");
     note(&format!(
-        "{} do not answer, so nothing is signed.\nIf they can come back, start them. Nothing is lost, and this machine continues.",
+        "{} do not answer, so this machine signs nothing.\nThey may still sign, if only the network is down. Look at them first.\nIf they can come back, start them. Nothing is lost, and this machine continues.",
         and(silent.map(|node| node.describe()))
     ));
     if add.yes || talk::is_script() {
