@@ -103,7 +103,7 @@ impl Run {
         let first = keys
             .first()
             .ok_or_else(|| ScenarioError::step("there is no key"))?;
-        let (leader, followers) = self.context.world()?.roles().await?;
+        let leader = self.context.world()?.leader().await?;
         let message = self.next_message(first);
         for _ in 0..ENTRIES / 8 {
             join_all(
@@ -111,6 +111,7 @@ impl Run {
             )
             .await;
         }
+        let (leader, followers) = self.context.world()?.roles().await?;
         let term = self.context.world()?.status(leader).await?.term;
         self.context
             .network()?

@@ -219,10 +219,18 @@ impl Drill {
         network.set_conditions(usual);
         sleep(ms(2_000)).await;
         self.leader.crash(Crash::PowerCut);
-        let [_, asked] = &self.followers;
+        let [_, asked] = &self.followers.clone();
         expect(
             self.signs(asked.machine, 600 + 8 * 300).await,
             "a failover takes more than 0.6 s and eight round trips",
+        )?;
+        let next = term(asked);
+        sleep(ms(3_000)).await;
+        self.leader.start();
+        sleep(ms(8_000)).await;
+        expect(
+            term(asked) == next,
+            "a node that returns causes an election",
         )
     }
 

@@ -81,19 +81,20 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
     let inner = &cluster.0;
     let mut tick = interval(inner.times.heartbeat);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut better_since = None;
     loop {
         tick.tick().await;
         let is_candidate = inner.is_candidate(&raft_node);
         raft_node.raft.runtime_config().elect(is_candidate);
         if !inner.view.borrow().is_leader {
-            (*inner.leads_since.lock(), *inner.asker.lock()) = (None, None);
+            (*inner.leads_since.lock(), *inner.asker.lock(), better_since) = (None, None, None);
             continue;
         }
         inner.leads_since.lock().get_or_insert_with(Instant::now);
         if cluster.continue_transfer(&raft_node).await {
             continue;
         }
-        match inner.next_leader() {
+        match inner.next_leader(&mut better_since) {
             Some((to, why)) => {
                 tracing::info!(to, "transferring leadership {why}");
                 cluster.start_transfer(&raft_node, to).await;
@@ -104,8 +105,8 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
 }
 
 impl Inner {
-    /// Returns the node that should lead instead of this one now, and why.
-    fn next_leader(&self) -> Option<(u64, &'static str)> {
+    /// Returns the node that should lead instead of this one now, and why. Notes since when another can do more.
+    fn next_leader(&self, better_since: &mut Option<Instant>) -> Option<(u64, &'static str)> {
         let (own, last) = (self.own_capabilities(), *self.transfer.lock());
         let view = self.view.borrow();
         let followers = view.successors(&self.times, own.draining);
@@ -121,6 +122,10 @@ impl Inner {
             return None;
         }
         let better = better_leader(&own, &followers);
+        // A far node that returns reaches one peer some round trips before the other, which is no reason.
+        *better_since = better.map(|_| better_since.unwrap_or_else(Instant::now));
+        let has_lasted = |since: Instant| since.elapsed() >= view.stretch(Duration::ZERO, 10);
+        let better = better.filter(|_| !can_wait || better_since.is_some_and(has_lasted));
         let better = better.or_else(|| transfer_target(&followers).filter(|_| view.is_leaving()));
         let nearer = || {
             Some((

@@ -17,7 +17,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{OptionalSend, RaftLogReader as _, RaftNetworkFactory, RaftNetworkV2};
 use raft_store::codec::{self, Request, Response};
 use raft_store::database::Log;
 use raft_store::hello::Boot;
@@ -245,19 +245,17 @@ impl RaftNetworkV2<Types> for Link {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (term, own) = (rpc.vote.leader_id.term, rpc.last_log_id);
+        let term = rpc.vote.leader_id.term;
         let Response::Vote(response) = self.call(&Request::Vote(rpc), option.hard_ttl()).await?
         else {
             return Err(self.wrong_response());
         };
-        // Of two logs that end in one term, the longer one has all entries of the other.
-        let is_own =
-            |last: &LogId| own.is_some_and(|own| own.leader_id == last.leader_id && *last <= own);
-        if let Some(last) = response
-            .last_log_id
-            .filter(|last| response.vote_granted && is_own(last))
-        {
-            self.clients.peers.voted(self.target, term, last);
+        if let Some(last) = response.last_log_id.filter(|_| response.vote_granted) {
+            // Two logs with the same entry are equal up to there.
+            let own = self.log.try_get_log_entries(last.index..=last.index).await;
+            if own.iter().flatten().any(|entry| entry.log_id == last) {
+                self.clients.peers.voted(self.target, term, last);
+            }
         }
         Ok(response)
     }
