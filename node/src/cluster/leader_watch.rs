@@ -48,7 +48,7 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
                 since = Instant::now();
             }
             // Half a round trip early, so that the question arrives when the other node misses the leader.
-            let on_the_way = view.stretch(Duration::ZERO, 1).div_f32(2.0);
+            let on_the_way = distance_without(view, view.leader).div_f32(2.0);
             since
                 .elapsed()
                 .min(inner.silence())
@@ -179,11 +179,17 @@ impl Inner {
     /// disk, a fixed time would interrupt each attempt.
     fn turn(&self, lost: Option<u64>) -> Duration {
         let view = self.view.borrow();
-        let peers = view.peers.iter().filter(|(id, _)| Some(**id) != lost);
-        let distance = peers.map(|(_, peer)| peer.distance()).max();
         let fsync = view.last_fsync.min(self.times.heartbeat);
-        stretch(fsync, 2, distance.unwrap_or_default()).max(TURN_MIN)
+        // The third round trip is for a lost packet, which would otherwise split the votes.
+        stretch(fsync, 3, distance_without(&view, lost)).max(TURN_MIN)
     }
+}
+
+/// Returns the round trip to the farthest peer other than `leader`.
+fn distance_without(view: &View, leader: Option<u64>) -> Duration {
+    let peers = view.peers.iter().filter(|(id, _)| Some(**id) != leader);
+    let distance = peers.map(|(_, peer)| peer.distance()).max();
+    distance.unwrap_or_default()
 }
 
 /// Lets this node vote although the lease of its leader in `term` has not ended. This lasts for the rest of the term, so from then on
