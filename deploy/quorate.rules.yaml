@@ -27,6 +27,14 @@ groups:
           summary: Another signer uses {{ $labels.key }}, so Quorate has disabled it
           description: Find that signer and switch it off permanently. `quorate cluster status` shows the proof, and how to continue.
 
+      - alert: QuorateRival
+        # The last minutes count, so that a node that calls now and then causes one page.
+        expr: max by (job) (max_over_time(quorate_rivals[10m])) > 0
+        labels: { severity: page }
+        annotations:
+          summary: Another cluster says that it has your key
+          description: If both sign, you get slashed. `quorate check` names its address, and says what to do.
+
       - alert: QuorateDenounced
         expr: max by (job, key) (quorate_denunciations) > 0
         labels: { severity: page }

@@ -17,6 +17,18 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateConflict",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateOldNodes",alertstate="firing",job="quorate",severity="page"}', value: 1 }
 
+  - name: a stranger claims the key every five minutes
+    interval: 15s
+    input_series:
+      - { series: 'quorate_rivals{job="quorate",instance="n1"}', values: "0x3 1 0x19 8 0x60" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+        exp_samples: &rival
+          - { labels: 'ALERTS{alertname="QuorateRival",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: *rival }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 17m, exp_samples: [] }
+
   - name: the certificate of a node ends in two weeks, in one day, and in a month
     interval: 15s
     input_series:

@@ -228,6 +228,16 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::RemovedNodeTrusted
         | Mutant::RecoveredFromBackup
         | Mutant::OldNodesNotStopped => Theme::Members,
+        Mutant::CardSignatureUnverified
+        | Mutant::GivesWayForEver
+        | Mutant::RemovedNodePinned
+        | Mutant::ReportsBeforeStop
+        | Mutant::HandoverEmpty
+        | Mutant::MembersNotHandedOver
+        | Mutant::OrderNotPassedOn
+        | Mutant::StoppedNodesNotCalled
+        | Mutant::NoWaitAtStart
+        | Mutant::HeadNotClosed => Theme::Members,
         Mutant::PartNotGranted
         | Mutant::PartBeforeApplied
         | Mutant::BakerNotChecked

@@ -99,7 +99,7 @@ const fn why(check: Check) -> &'static str {
         Check::Serving => "it is shutting down",
         Check::Store => "its disk is full, or it stores no entries",
         Check::Leader => "it does not reach a leader",
-        Check::Keys => "no leader can sign with any key",
+        Check::Keys => "no leader of this cluster can sign with any key",
     }
 }
 

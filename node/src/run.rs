@@ -205,6 +205,7 @@ async fn run(
     }
     tasks.spawn(admin::share_notes(Arc::clone(&admin)));
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
+    tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
     let head = watch_chain(&admin, &mut tasks);
     let ended = drain.ended();
     tasks.spawn(async move {
@@ -261,6 +262,11 @@ fn watch_chain(admin: &Arc<Admin>, tasks: &mut JoinSet<()>) -> ChainHead {
             .count(cluster.clone(), config.clone(), head.clone()),
     );
     tasks.spawn(admin::share_records(Arc::clone(admin)));
+    tasks.spawn(
+        witness
+            .clone()
+            .read_cards(cluster.clone(), config.times.clone()),
+    );
     if let Some(node) = &config.octez_node {
         let (metrics, problems) = (Arc::clone(&admin.metrics), admin.problems.clone());
         let (times, interval) = (config.times.clone(), config.times.witness_interval);

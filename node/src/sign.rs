@@ -41,7 +41,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Admission;
 use crate::chain_head::ChainHead;
-use crate::cluster::{Cluster, StateCheck};
+use crate::cluster::{Cluster, LastSigned, StateCheck};
 use crate::config::{Limits, Times};
 use crate::keys::Keyring;
 use crate::metrics::{Metrics, Stage, Via};
@@ -156,6 +156,16 @@ impl SignPath {
             // The line takes time, so the task of the connection first writes the reply.
             tokio::task::yield_now().await;
             context.log(&reply, path.replica.node_id());
+            if let (SignerRequest::Sign(request), Reply::Signed { signature, .. }) =
+                (request, reply)
+            {
+                let (key, bytes) = (request.key, request.bytes);
+                path.cluster.note_signed(LastSigned {
+                    key,
+                    bytes,
+                    signature,
+                });
+            }
         });
         match timeout_at(deadline, reply).await {
             Ok(Ok(reply)) => reply,
@@ -210,6 +220,14 @@ impl SignPath {
 
     async fn decide_and_finish(&self, context: &mut RequestContext<'_>) -> Reply {
         let mut reply = self.decide(context).await.unwrap_or_else(Reply::Failed);
+        if let Reply::Refused(refused) = &reply
+            && let Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. } =
+                refused.refusal
+            && let Some((chain, ..)) = refused.consensus
+            && let Some(failed) = self.cluster.signed_elsewhere(refused.key, chain)
+        {
+            reply = failed.into();
+        }
         if self.cluster.has_retired() {
             let reason = "it can never sign again".to_owned();
             reply = Failed::Stopped { reason }.into();
@@ -297,9 +315,7 @@ impl SignPath {
         if let Some(refusal) = refusal {
             return Ok(context.refuse(refusal));
         }
-        if let Some(reason) = self.cluster.lost_cluster_signs() {
-            return Err(Failed::LostClusterSigns { reason });
-        }
+        self.cluster.wait_for_rivals(key, message).await?;
         let shared = match self.check_shared(context) {
             Ok(shared) => shared,
             Err(reply) => return Ok(reply),

@@ -4,7 +4,8 @@
 //! node shows them, and the next leader continues with them.
 //!
 //! **Invariant:** nothing here allows a signature. The only change of the agreed state is to disable a key,
-//! and that needs a signature of this key which the cluster has not made (`witness/rule.rs`).
+//! and that needs a signature of this key which the cluster has not made (`witness/rule.rs`). The chain shows it, or
+//! a node of another cluster does.
 
 mod counting;
 mod metrics;
@@ -43,7 +44,7 @@ pub(crate) struct Records {
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
 }
 
-/// A preattestation that another signer has signed. Anyone can verify it with the public key.
+/// An attestation or preattestation that another signer has signed. Anyone can verify it with the public key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Finding {
     /// Its chain.
@@ -60,6 +61,9 @@ pub struct Finding {
     pub at_s: u64,
     /// The generation that the key has after it was disabled for this.
     pub generation: u64,
+    /// The address of the node of another cluster that has shown it; `None` if the chain has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shown_by: Option<String>,
 }
 
 impl Witness {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// One start of a node. It is counted and synced before anything else happens.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
     /// How often this data directory was opened.
     pub counter: u64,

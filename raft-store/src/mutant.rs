@@ -89,6 +89,26 @@ mutants! {
     RecoveredFromBackup = "recovered from the backup alone",
     /// Let the nodes of a lost cluster sign when they return.
     OldNodesNotStopped = "old nodes not stopped",
+    /// Believe the signature on a card.
+    CardSignatureUnverified = "signature on a card not verified",
+    /// Give way to a stranger for as long as it calls.
+    GivesWayForEver = "new key gives way permanently",
+    /// Wait for a removed node as for a member.
+    RemovedNodePinned = "removed node makes the cluster wait",
+    /// Acknowledge entries after the report of what was signed.
+    ReportsBeforeStop = "old node reports before it stops",
+    /// Stop without saying what was signed.
+    HandoverEmpty = "old node hands over no levels",
+    /// Look only for the old nodes in the backup.
+    MembersNotHandedOver = "members not handed over",
+    /// Stop without telling the other members.
+    OrderNotPassedOn = "order not passed on",
+    /// Forget the address of a node that was removed or has stopped.
+    StoppedNodesNotCalled = "stopped nodes not called",
+    /// Lead after a start without listening for other clusters.
+    NoWaitAtStart = "no wait at the start",
+    /// Leave out the old levels only with the first level.
+    HeadNotClosed = "recovery closes no levels",
     /// Apply an entry differently on one node.
     OneStateDiffers = "one state differs",
     /// Look for another signer with a state that no majority has confirmed.

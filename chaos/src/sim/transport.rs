@@ -95,8 +95,21 @@ impl Transport for SimTransport {
         .boxed()
     }
 
-    fn key_at<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Option<Fingerprint>> {
-        async { self.found_at(address).await.flatten() }.boxed()
+    fn call_stranger<'a>(
+        &'a self,
+        address: &'a str,
+        request: PeerRequest,
+        time: Duration,
+    ) -> BoxFuture<'a, Option<(Fingerprint, Answer)>> {
+        async move {
+            let (fingerprint, address) = (self.found_at(address).await??, address.to_owned());
+            let member = Member {
+                address,
+                fingerprint,
+            };
+            Some((fingerprint, self.call(0, &member, request, time).await))
+        }
+        .boxed()
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
@@ -256,7 +269,7 @@ const RETRANSMIT_MIN: Duration = Duration::from_millis(200);
 const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
 
 /// Opens a connection if each side has the key that the other expects. Nodes of any cluster may send
-/// [`RequestKind::Stop`].
+/// [`RequestKind::Card`].
 fn connect(
     network: &Network,
     member: &Member,
@@ -269,7 +282,7 @@ fn connect(
     if listener.key != member.fingerprint {
         return Err(refused("the peer has another key"));
     }
-    let id = match kind == RequestKind::Stop {
+    let id = match matches!(kind, RequestKind::Card | RequestKind::Stop) {
         true => Some(0),
         false => listener.pins.node(&key),
     };
@@ -283,7 +296,10 @@ async fn deliver(
     request: PeerRequest,
 ) -> Option<Answer> {
     listener.process.pass(FaultPoint::MessageComes).ok()?;
-    let handling = listener.service.handle(*peer, request);
+    let handling = match peer.id {
+        0 => listener.service.meet((peer.key, None), request),
+        _ => listener.service.handle(*peer, request),
+    };
     let answering = listener.process.tasks().spawn(handling);
     let answer = listener.process.outlives(answering).await.ok()?.ok()?;
     listener.process.pass(FaultPoint::AnswerLeaves).ok()?;

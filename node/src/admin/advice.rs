@@ -7,6 +7,7 @@ use raft_store::state::NodeStatus;
 
 use super::signing::{Outlook, Signing};
 use super::types::{NodeReport, Status};
+use crate::cluster::Verdict;
 use crate::exit::{Exit, ExitError};
 use crate::peers::tls_transport::OTHER_VERSION;
 
@@ -61,15 +62,36 @@ impl Status {
         keys.len()
     }
 
-    /// Says that another signer uses a key, or that a baker was denounced.
+    /// Says that another signer uses a key or may do so, or that a baker was denounced.
     pub fn stake_at_risk(&self) -> Option<Signing> {
-        let stopped = self.keys.iter().find(|key| key.other_signer.is_some());
-        let denounced = self.keys.iter().find(|key| key.denunciations > 0);
-        let (title, key) = match stopped {
-            Some(key) => ("another signer uses your key", key),
-            None => ("your stake is at risk", denounced?),
-        };
-        Some(Signing::new(Outlook::Bad, title, key.problem.clone()?))
+        let bad = |title, reason| Some(Signing::new(Outlook::Bad, title, reason));
+        if let Some(key) = self.keys.iter().find(|key| key.other_signer.is_some()) {
+            // While it runs, nobody is told to enable the key.
+            let rival = self
+                .rivals
+                .iter()
+                .find(|it| it.key == key.key && it.verdict == Verdict::Elsewhere);
+            let reason = rival.map(|rival| format!("it is disabled here, because {rival}"));
+            return bad(
+                "another signer uses your key",
+                reason.or_else(|| key.problem.clone())?,
+            );
+        }
+        if let Some(rival) = self.rivals.iter().find(|rival| rival.is_dangerous()) {
+            return bad("another cluster has your key", rival.to_string());
+        }
+        let denounced = self.keys.iter().find(|key| key.denunciations > 0)?;
+        bad("your stake is at risk", denounced.problem.clone()?)
+    }
+
+    /// Says what to do about rivals. A key that has moved to another cluster is no problem while this one has others.
+    pub fn rival_warnings(&self) -> Vec<String> {
+        let has_no_key = self.nodes.iter().all(|node| node.can_sign.is_empty());
+        let rivals = self
+            .rivals
+            .iter()
+            .filter(|rival| has_no_key || rival.verdict >= Verdict::Warn);
+        rivals.map(ToString::to_string).collect()
     }
 
     /// Returns the first reason why this node gets no signature, whatever the baker asks for.
@@ -141,8 +163,9 @@ impl Status {
         }
         let mut nodes = self.nodes.iter();
         if self.may_fail.is_some() && nodes.all(|node| node.can_sign.is_empty()) {
-            return "no key may sign; `quorate key list` shows the next command for each"
-                .to_owned();
+            let next = "`quorate key list` shows the next command for each".to_owned();
+            let next = self.rival_warnings().into_iter().next().unwrap_or(next);
+            return format!("no key may sign; {next}");
         }
         let keys = self.keys_without_signer();
         if keys > 0 && self.may_fail.is_some() {

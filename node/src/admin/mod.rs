@@ -4,6 +4,7 @@
 //! command and forwards it to the leader.
 
 mod advice;
+mod checks;
 mod client;
 mod clocks;
 mod error;
@@ -44,6 +45,7 @@ pub use types::{
     AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports,
     NodeReport, ReloadResponse, Status, UnsignedRequest, WatermarkReport,
 };
+pub(crate) use watermarks::back_up_members;
 pub use watermarks::{ExportedKey, FORMAT as EXPORT_FORMAT, WatermarkExport};
 
 use crate::cluster::Cluster;

@@ -58,6 +58,7 @@ pub fn status(admin: &Admin) -> Status {
         backup_age_s: backup_age_s(admin),
         warnings: warnings(admin, &view),
         old_nodes: admin.cluster.old_nodes(),
+        rivals: Vec::new(),
         signing: Signing::default(),
         unsigned: unsigned.into_iter().map(UnsignedRequest::from).collect(),
         settling: is_connecting(admin, &view) || is_reporting(admin, &view),
@@ -66,6 +67,11 @@ pub fn status(admin: &Admin) -> Status {
         not_watched,
         not_baking: None,
     };
+    // Its members call a joining node before it knows them.
+    if !status.joining {
+        status.rivals = admin.cluster.rivals();
+    }
+    status.warnings.splice(..0, status.rival_warnings());
     status
         .warnings
         .extend(admin.unbalanced(&view, &status.nodes));

@@ -16,7 +16,6 @@ use raft_store::command::{ApplyOutcome, OperatorCommand};
 use raft_store::member::Fingerprint;
 use raft_store::policy::{ProveRequest, Requester};
 use raft_store::replica::Committed;
-use raft_store::state::Chains;
 use raft_store::types::EntryId;
 use tezos::{PublicKeyHash, Signature};
 use tokio::net::UnixListener;
@@ -27,7 +26,7 @@ use super::error::ApiError;
 use super::key_status::NodeKeyStatus;
 use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse, Status};
 use super::watermarks::WatermarkExport;
-use super::{Admin, key_status, report};
+use super::{Admin, checks, key_status, report};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
 use crate::invitation::Invitation;
 use crate::reply::{Known, Reply};
@@ -84,6 +83,11 @@ pub async fn serve(
 }
 
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
+    if admin.cluster.has_retired() {
+        // It only hands over for some seconds. A command must find it stopped, and say why.
+        admin.cluster.must_stop().await;
+        sleep(admin.times.operator_deadline).await;
+    }
     Json(report::status(&admin))
 }
 
@@ -98,12 +102,10 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {
     // Without a majority, this node's watermarks still help a recovery.
     let confirmed = admin.is_up_to_date(admin.times.operator_deadline).await;
-    let export = WatermarkExport::of_cluster(&admin.cluster, confirmed);
-    let mut export = export.ok_or_else(ApiError::no_cluster)?;
-    if let Some(own) = export.voters.get_mut(&export.node) {
-        own.address.clone_from(&admin.address);
-    }
-    Ok(Json(export))
+    admin
+        .export(confirmed)
+        .map(Json)
+        .ok_or_else(ApiError::no_cluster)
 }
 
 async fn bootstrap(
@@ -152,12 +154,9 @@ async fn propose(
     if admin.cluster.replica().is_none() {
         return Err(ApiError::no_cluster());
     }
-    check_first_levels(&command)?;
-    if let Some(key) = key_status::key_set_to_deterministic(&command) {
-        let statuses = key_status::query_all_nodes(&admin, &[key]).await;
-        key_status::check_no_token_has(key, &statuses)
-            .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
-    }
+    checks::check(&admin, &command)
+        .await
+        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
     let text = command.to_string();
     let committed = admin.cluster.propose(command, admin.deadline()).await?;
     tracing::info!(
@@ -178,32 +177,6 @@ async fn propose(
             format!(
                 "internal error: entry {} has the outcome of a signing request",
                 committed.entry
-            ),
-        )),
-    }
-}
-
-/// Checks that each listed chain has a first level. Otherwise a wrong request could be the first
-/// one, and block the key for months.
-fn check_first_levels(command: &OperatorCommand) -> Result<(), ApiError> {
-    let chains = match command {
-        OperatorCommand::Enroll(enrollment) => Some(&enrollment.policy.chains),
-        OperatorCommand::Edit { edit, .. } => edit.chains.as_ref(),
-        OperatorCommand::Disable { .. }
-        | OperatorCommand::Enable { .. }
-        | OperatorCommand::RaiseWatermark { .. }
-        | OperatorCommand::Format { .. }
-        | OperatorCommand::ChangeNodes { .. }
-        | OperatorCommand::BackedUp { .. }
-        | OperatorCommand::LostCluster { .. } => None,
-    };
-    match chains.and_then(Chains::without_first_level) {
-        None => Ok(()),
-        Some(chain) => Err(ApiError::new(
-            StatusCode::CONFLICT,
-            format!(
-                "refused: 0 is not a first level; use `--chain {chain}=LEVEL` with a level above \
-                 everything that was signed with the key"
             ),
         )),
     }

@@ -10,6 +10,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 use super::advice::duration;
 use super::signing::LEVEL_S;
 use crate::config::MINUTE;
+use crate::invitation::short;
 use crate::witness::{Finding, Records, Tally};
 
 /// A baker that is on needs a signature within this number of minutes, unless it had no turn.
@@ -79,6 +80,19 @@ impl Today<'_> {
         };
         let quiet = self.quiet(hash, key);
         today.problem = match (&today.other_signer, today.denunciations) {
+            (
+                Some(Finding {
+                    shown_by: Some(address),
+                    level,
+                    ..
+                }),
+                _,
+            ) => Some(format!(
+                "{hash} is disabled here, because the cluster of the node at {} has signed level {level} with it. To \
+                 keep that cluster, run `quorate invite` there. To keep this one, switch that one off permanently, then \
+                 run `quorate key enable {hash}`",
+                short(address)
+            )),
             (Some(finding), _) => Some(format!(
                 "{hash} is disabled, because another signer has signed level {} with it {} ago. Switch that one off \
                  permanently, then run `quorate key enable {hash}`",
@@ -93,8 +107,15 @@ impl Today<'_> {
         let counts = today.counts(key, tally.is_some_and(|tally| tally.is_partial));
         today.text = match (&today.other_signer, self.waits(key, tally), quiet) {
             (Some(finding), ..) => format!(
-                "disabled: another signer made this preattestation for level {} round {}: {}",
-                finding.level, finding.round, finding.signature
+                "disabled: another signer made this {} for level {} round {}: {}",
+                if finding.shown_by.is_some() {
+                    "signature"
+                } else {
+                    "preattestation"
+                },
+                finding.level,
+                finding.round,
+                finding.signature
             ),
             _ if today.denunciations > 0 => format!("{counts}; your baker was denounced"),
             _ if !key.enabled => format!("disabled; {counts}"),

@@ -12,7 +12,7 @@ use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, 
 
 use super::advice::duration;
 use super::{KeyToday, Signing};
-use crate::cluster::OldNode;
+use crate::cluster::{OldNode, Rival};
 use crate::keys::share::Holding;
 use crate::metrics::Unsigned;
 
@@ -152,6 +152,9 @@ pub struct Status {
     /// The nodes of lost clusters that may still sign.
     #[serde(default)]
     pub old_nodes: Vec<OldNode>,
+    /// The nodes of other clusters that say they have a key. The first one weighs most.
+    #[serde(default)]
+    pub rivals: Vec<Rival>,
     /// Whether the baker gets signatures.
     #[serde(default)]
     pub signing: Signing,

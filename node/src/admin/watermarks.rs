@@ -1,14 +1,21 @@
 //! `GET /watermarks`: the high watermarks of all keys, as a backup or for another signer.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use raft_store::data_dir::PeerRecords;
-use raft_store::member::Member;
+use raft_store::disk;
+use raft_store::member::{Fingerprint, Member};
 use raft_store::replica::system_clock;
 use raft_store::state::{NodeStatus, State};
+use raft_store::state_machine::run_blocking;
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash};
+use tokio::time::sleep;
 
+use super::Admin;
 use super::types::KeyPolicyReport;
 use crate::cluster::{Cluster, OldNode};
 
@@ -41,6 +48,9 @@ pub struct WatermarkExport {
     /// The nodes of clusters that this one has replaced, if they may still sign.
     #[serde(default)]
     pub old_nodes: Vec<OldNode>,
+    /// Those that have stopped, and the removed nodes of this cluster. These have no fingerprint, because they may be stolen.
+    #[serde(default)]
+    pub stopped_nodes: Vec<OldNode>,
 }
 
 /// A key with its policy and its high watermarks.
@@ -97,12 +107,14 @@ impl WatermarkExport {
         });
         let votes = |status| matches!(status, NodeStatus::Voter | NodeStatus::Leaving);
         let voters = state.nodes.iter().filter(|(_, node)| votes(node.status));
-        let voters = voters.map(|(id, node)| {
-            let mut member = node.member.clone();
-            if let Some(address) = peers.address(*id) {
-                member.address = address;
-            }
-            (*id, member)
+        let voters = voters.map(|(id, node)| (*id, peers.present(*id, &node.member)));
+        let removed = state
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.status == NodeStatus::Removed);
+        let removed = removed.map(|(id, node)| OldNode {
+            fingerprint: Fingerprint::default(),
+            ..OldNode::new(cluster_id, *id, peers.present(*id, &node.member))
         });
         Self {
             format: FORMAT,
@@ -115,6 +127,68 @@ impl WatermarkExport {
             confirmed: false,
             keys: keys.collect(),
             old_nodes: OldNode::all(state),
+            stopped_nodes: OldNode::stopped(state).chain(removed).collect(),
+        }
+    }
+
+    /// Returns the beginning of the name of each backup from this source.
+    pub fn prefix(&self) -> String {
+        let source = if self.from_disk { "disk" } else { "node" };
+        format!("watermarks-{:.8}-{source}{}-", self.cluster_id, self.node)
+    }
+
+    /// Writes a backup into a directory, and returns its path. The names of later backups sort later.
+    ///
+    /// # Errors
+    /// Returns an error if the file cannot be written.
+    pub fn write_into(&self, dir: &Path) -> io::Result<PathBuf> {
+        let file = dir.join(format!("{}{:012}.json", self.prefix(), self.applied));
+        let text = serde_json::to_vec_pretty(self)?;
+        disk::write_atomically(&file, &[&text, b"\n"])?;
+        // Scripts for the first builds copy these, and must not copy an old backup.
+        for name in ["marks.json", "watermarks.json"] {
+            if dir.join(name).exists() {
+                disk::write_atomically(&dir.join(name), &[&text, b"\n"])?;
+            }
+        }
+        Ok(file)
+    }
+}
+
+impl Admin {
+    /// Exports the state of this node, if it is in a cluster.
+    pub(super) fn export(&self, confirmed: bool) -> Option<WatermarkExport> {
+        let mut export = WatermarkExport::of_cluster(&self.cluster, confirmed)?;
+        if let Some(own) = export.voters.get_mut(&export.node) {
+            own.address.clone_from(&self.address);
+        }
+        Some(export)
+    }
+}
+
+/// Writes a backup after each change of the members or their addresses, if the directory for backups exists. A recovery
+/// looks for the nodes that its backup names. Runs until it is aborted.
+pub(crate) async fn back_up_members(admin: Arc<Admin>) {
+    let (dir, peers) = (
+        &admin.config.backup_dir,
+        admin.cluster.data_dir().peer_records(),
+    );
+    let mut known = None;
+    loop {
+        sleep(admin.times.hello_interval).await;
+        let nodes = admin.cluster.view().borrow().nodes.clone();
+        let nodes = nodes
+            .iter()
+            .map(|(id, node)| (peers.present(*id, &node.member), node.status));
+        let nodes: Vec<_> = nodes.collect();
+        if known
+            .replace(nodes.clone())
+            .is_some_and(|known| known != nodes)
+            && run_blocking(|| dir.is_dir())
+            && let Some(export) = admin.export(false).filter(|export| !export.keys.is_empty())
+            && let Err(error) = run_blocking(|| export.write_into(dir))
+        {
+            tracing::warn!(%error, "cannot back up the new members; run `quorate watermarks export --out DIR`");
         }
     }
 }

@@ -40,6 +40,7 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
         let has_news = tokio::select! {
             // The senders are parts of `inner`, so they exist as long as this loop.
             _ = capabilities.changed() => true,
+            () = inner.rivals.news.notified() => true,
             _ = view.changed() => {
                 let view = view.borrow();
                 let news = (inner.peers.trusted_boots(), view.unreachable.clone(), view.is_leader);

@@ -9,14 +9,13 @@ use std::time::Duration;
 use raft_store::command::{FORMAT, OperatorCommand};
 use raft_store::mutant::{self, Mutant};
 use raft_store::replica::Replica;
-use raft_store::state::State;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::capabilities::{better_leader, transfer_target};
 use super::member::RaftNode;
 use super::requests::after;
+use super::rivals::MEETING_TIME;
 use super::{Capabilities, Cluster, Inner, View, peer_timeout};
-use crate::config::{DISTANCE_MAX, stretch};
 
 /// Why leadership was not transferred.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -30,24 +29,6 @@ pub enum TransferError {
     /// The other node did not take over in time.
     #[error("node {0} did not take over in time")]
     OutOfTime(u64),
-}
-
-/// How long a node waits for an order to stop before it may become a candidate. It votes meanwhile.
-const ORDER_TIME: Duration = Duration::from_secs(2);
-
-/// Returns how long a node that starts with this state waits for an order to stop.
-pub(super) fn order_time(state: &State) -> Duration {
-    let mut lost = state.lost_clusters.values();
-    // The order needs three round trips, and nobody has measured the distance between the two clusters.
-    let far = |time| stretch(time, 3, DISTANCE_MAX);
-    if state.keys.values().all(|key| key.watermarks.is_empty()) {
-        Duration::ZERO // no cluster has recovered the keys of one that never signed
-    } else if lost.any(|lost| lost.missing().next().is_some()) {
-        // After a power cut of both clusters, the old one is stopped before the new one signs.
-        far(ORDER_TIME.saturating_mul(3))
-    } else {
-        far(ORDER_TIME)
-    }
 }
 
 /// The last transfer of leadership that this node started.
@@ -87,10 +68,9 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
         let is_candidate = inner.is_candidate(&raft_node);
         raft_node.raft.runtime_config().elect(is_candidate);
         if !inner.view.borrow().is_leader {
-            (*inner.leads_since.lock(), *inner.asker.lock(), better_since) = (None, None, None);
+            (*inner.asker.lock(), better_since) = (None, None);
             continue;
         }
-        inner.leads_since.lock().get_or_insert_with(Instant::now);
         if cluster.continue_transfer(&raft_node).await {
             continue;
         }
@@ -167,12 +147,12 @@ impl Inner {
         })
     }
 
-    /// Returns whether this node passes its own candidate filter, and no order to stop has come.
+    /// Returns whether this node passes its own candidate filter, and has listened for other clusters.
     pub(super) fn may_win(&self, raft_node: &RaftNode) -> bool {
         let durable = raft_node.log.durable().last;
         let others = raft_node.other_voters();
         self.candidate_filter.update(others, durable);
-        self.candidate_filter.check(durable).is_ok() && self.has_waited_for_order(raft_node)
+        self.candidate_filter.check(durable).is_ok() && self.has_listened(raft_node)
     }
 
     /// Returns whether this node may become a candidate. It must pass its own candidate filter. If it
@@ -189,9 +169,9 @@ impl Inner {
         may_win && (is_useful || leader_is_silent)
     }
 
-    /// Returns whether a cluster that has replaced this one had a moment to stop this node. The time
+    /// Returns whether another cluster with the same keys had a moment to show its card. The time
     /// counts from the first contact with a majority, because a switch may start later than the nodes.
-    fn has_waited_for_order(&self, raft_node: &RaftNode) -> bool {
+    fn has_listened(&self, raft_node: &RaftNode) -> bool {
         let reaches_majority = || {
             let view = self.view.borrow();
             let reached = view
@@ -207,7 +187,7 @@ impl Inner {
             raft_node.reached_majority_at.set(Instant::now()).ok();
         }
         let since = raft_node.reached_majority_at.get();
-        let has_waited = since.is_some_and(|since| since.elapsed() >= raft_node.order_time);
+        let has_waited = since.is_some_and(|since| since.elapsed() >= MEETING_TIME);
         raft_node.may_lead.fetch_or(has_waited, Ordering::Relaxed);
         has_waited
     }

@@ -16,7 +16,7 @@ use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::member::Member;
 use raft_store::mutant::{self, Mutant};
 use raft_store::replica::Replica;
-use raft_store::state::NodeStatus;
+use raft_store::state::{NodeStatus, State};
 use raft_store::state_machine::{Raft, StateReader};
 use tokio::time::Instant;
 
@@ -37,9 +37,9 @@ pub(super) struct RaftNode {
     pub(super) replica: Replica,
     pub(super) log: Log,
     pub(super) reader: StateReader,
-    /// How long this node waits for an order to stop.
-    pub(super) order_time: Duration,
-    /// Whether this node need not wait for an order to stop before it may lead.
+    /// The state after all entries that the log had at the start, and the index of the last one.
+    pub(super) at_start: (State, u64),
+    /// Whether this node has listened for other clusters, which it does before it leads.
     pub(super) may_lead: AtomicBool,
     /// The time at which this node first reached a majority.
     pub(super) reached_majority_at: OnceLock<Instant>,
@@ -134,6 +134,7 @@ impl Inner {
         if self.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk) {
             more.insert(STUCK_TAG, Vec::new());
         }
+        self.add_rivals(&mut more);
         let hello = Hello {
             cluster: raft_node.binding.cluster_id,
             fingerprint: self.data_dir.fingerprint(),
@@ -173,7 +174,11 @@ impl Inner {
             return PeerTrust::Removed;
         }
         let (cluster, leadership) = (raft_node.binding.cluster_id, raft_node.leadership());
-        self.peers.receive_hello(peer, cluster, hello, leadership)
+        let trust = self.peers.receive_hello(peer, cluster, hello, leadership);
+        if trust == PeerTrust::Trusted {
+            self.take_last_signed(&hello.hello);
+        }
+        trust
     }
 
     /// Returns what this node knows of the cluster now.

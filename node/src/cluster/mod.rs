@@ -6,7 +6,6 @@ mod hello_loop;
 mod join;
 mod leader_watch;
 mod leadership;
-mod lost_clusters;
 mod member;
 mod membership;
 mod outstanding;
@@ -15,6 +14,7 @@ mod peer_watch;
 mod progress;
 mod raft_config;
 mod requests;
+mod rivals;
 mod shares;
 mod start;
 mod state_check;
@@ -37,7 +37,6 @@ use parking_lot::Mutex;
 use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
-use raft_store::member::Fingerprint;
 use raft_store::replica::{Clock, Replica};
 use raft_store::state::State;
 use tezos::PublicKeyHash;
@@ -49,11 +48,12 @@ pub use self::bootstrap::{BootstrapError, MemberSpec};
 pub use self::capabilities::Capabilities;
 pub use self::leadership::TransferError;
 use self::leadership::{Asker, Transfer};
-pub use self::lost_clusters::OldNode;
 use self::member::RaftNode;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
 pub use self::requests::{Forwarded, KeyHolder};
 pub(crate) use self::requests::{KeyReceiver, after};
+pub(crate) use self::rivals::proven;
+pub use self::rivals::{Card, Claim, LastSigned, OldNode, Rival, Verdict, card_at};
 pub use self::shares::NodeShares;
 pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
@@ -116,10 +116,7 @@ struct Inner {
     append_at: Mutex<Instant>,
     /// Held while Raft handles a message of the leader.
     appending: tokio::sync::Semaphore,
-    /// Why nodes of lost clusters do not stop, by key.
-    old_nodes: Mutex<BTreeMap<Fingerprint, String>>,
-    /// Since when this node leads.
-    leads_since: Mutex<Option<Instant>>,
+    rivals: rivals::Rivals,
     /// The follower through which the last requests to this leader came.
     asker: Mutex<Option<Asker>>,
     /// When this node last tried to hand over to such a follower.
@@ -253,6 +250,7 @@ impl Cluster {
             tracing::warn!(%error, "Raft did not shut down properly");
         }
         self.0.key_holder.lock().take();
+        self.0.store_last_signed();
         self.0.data_dir.close();
     }
 

@@ -1,6 +1,7 @@
 //! The requests that a node handles for its peers: hellos, Raft's messages, forwarded requests.
 
 use std::future::pending;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -10,6 +11,7 @@ use openraft::raft::AppendEntriesResponse;
 use raft_store::audit::AuditEvent;
 use raft_store::codec::{self, Request, Response};
 use raft_store::hello::Boot;
+use raft_store::member::Fingerprint;
 use raft_store::types::{LeaderId, Types};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -58,6 +60,20 @@ impl PeerService for Weak<Inner> {
             Ok(PeerMessage { boot, body })
         })
     }
+
+    fn meet(
+        &self,
+        stranger: (Fingerprint, Option<IpAddr>),
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+        let node = running(self);
+        Box::pin(async move {
+            let node = node?;
+            let body = node.answer_stranger(stranger, request).await?;
+            let boot = node.data_dir.boot();
+            Ok(PeerMessage { boot, body })
+        })
+    }
 }
 
 impl Inner {
@@ -76,10 +92,10 @@ impl Inner {
         boot: Boot,
     ) -> Result<&RaftNode, CallError> {
         let raft_node = self.joined()?;
-        if matches!(
-            kind,
-            RequestKind::Hello | RequestKind::Join | RequestKind::Stop
-        ) {
+        if self.is_stopping() {
+            return Err(not_handled("this node has an order to stop"));
+        }
+        if matches!(kind, RequestKind::Hello | RequestKind::Join) {
             return Ok(raft_node);
         }
         if raft_node.is_removed(peer.id) {
@@ -100,11 +116,7 @@ impl Inner {
     }
 
     /// Handles a request, and returns the body of the response.
-    async fn handle_request(
-        self: &Arc<Self>,
-        peer: Peer,
-        request: PeerRequest,
-    ) -> Result<Vec<u8>, CallError> {
+    async fn handle_request(&self, peer: Peer, request: PeerRequest) -> Result<Vec<u8>, CallError> {
         let PeerMessage { boot, body } = request.message;
         let raft_node = self.check_sender(peer, request.kind, boot)?;
         match request.kind {
@@ -123,7 +135,9 @@ impl Inner {
             RequestKind::Join => {
                 codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled)
             }
-            RequestKind::Stop => self.answer_stranger(raft_node, peer.key, &body),
+            RequestKind::Stop | RequestKind::Card => {
+                Err(not_handled("this request is for strangers"))
+            }
             RequestKind::Watch => Err(not_handled("this request has no response")),
             RequestKind::Raft => self.handle_raft(raft_node, peer, &body).await,
             RequestKind::Snapshot => install_snapshot(raft_node, peer, &body).await,
@@ -160,7 +174,7 @@ impl Inner {
                 let appended = raft.append_entries(r).await.map_err(not_handled)?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     *self.append_at.lock() = Instant::now();
-                    // The leader has waited for an order to stop, or led before this node started.
+                    // The leader has listened for other clusters, or led before this node started.
                     raft_node.may_lead.store(true, Ordering::Relaxed);
                 }
                 Response::Append(appended)

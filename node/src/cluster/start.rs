@@ -20,8 +20,7 @@ use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
     BootstrapError, Capabilities, Cluster, Inner, Setup, View, hello_loop, join, leader_watch,
-    leadership, lost_clusters, membership, peer_timeout, peer_watch, progress, raft_config,
-    view_loop,
+    leadership, membership, peer_timeout, peer_watch, progress, raft_config, rivals, view_loop,
 };
 use crate::config::{DISTANCE_MAX, Times, stretch};
 use crate::exit::{Exit, ExitError};
@@ -67,6 +66,7 @@ impl Cluster {
         let inner = Arc::new(Inner {
             candidate_filter: CandidateFilter::new(peers.clone(), listening_time(&times)),
             clients,
+            rivals: rivals::Rivals::new(&data_dir),
             data_dir,
             times,
             snapshots,
@@ -86,8 +86,6 @@ impl Cluster {
             exit_error: watch::Sender::new(None),
             append_at: Mutex::new(Instant::now()),
             appending: tokio::sync::Semaphore::new(1),
-            old_nodes: Mutex::default(),
-            leads_since: Mutex::default(),
             asker: Mutex::default(),
             nearer_at: Mutex::default(),
             sequence: Mutex::default(),
@@ -169,7 +167,7 @@ impl Cluster {
         })?;
         let reader = machine.reader();
         let whole = reader.with_whole_log(&log);
-        let (whole, _) = whole.map_err(|error| view_loop::storage_error(error.to_string()))?;
+        let at_start = whole.map_err(|error| view_loop::storage_error(error.to_string()))?;
         let network = Links(inner.clients.clone(), log.clone());
         let raft = Raft::new(binding.me, config, network, log.clone(), machine)
             .await
@@ -179,15 +177,17 @@ impl Cluster {
             })?;
         let clock = Clock::clone(&inner.clock);
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
-        let order_time = leadership::order_time(&whole);
+        // Another cluster can have only the keys that are enabled here.
+        let listens = at_start.0.keys.values().any(|key| key.enabled)
+            && !mutant::active(Mutant::NoWaitAtStart);
         let raft_node = Arc::new(RaftNode {
             binding,
             raft,
             replica,
             log,
             reader,
-            order_time,
-            may_lead: AtomicBool::new(order_time.is_zero()),
+            at_start,
+            may_lead: AtomicBool::new(!listens),
             reached_majority_at: OnceLock::new(),
         });
         self.check_own_key(&raft_node)?;
@@ -209,7 +209,8 @@ impl Cluster {
             Arc::clone(&raft_node),
         ));
         inner.spawn(peer_watch::run(Arc::clone(inner)));
-        inner.spawn(lost_clusters::run(self.clone(), Arc::clone(&raft_node)));
+        inner.spawn(rivals::run(self.clone()));
+        inner.spawn(rivals::keep(Arc::clone(inner)));
         inner.spawn(membership::run(self.clone(), raft_node));
         Ok(())
     }

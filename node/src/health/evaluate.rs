@@ -4,6 +4,7 @@ use raft_store::hello::DiskHealth;
 use tokio::time::Instant;
 
 use super::facts::Facts;
+use crate::cluster::Verdict;
 use crate::config::Times;
 
 /// The health of a node.
@@ -45,7 +46,7 @@ pub enum Check {
     Store,
     /// There is a leader, or there was one until a moment ago. One election does not fail this.
     Leader,
-    /// A leader can sign with some enabled key.
+    /// A leader can sign with some enabled key. If there is none, no other cluster is waiting for the requests.
     Keys,
 }
 
@@ -116,17 +117,22 @@ impl HealthEvaluator {
             self.last_led = Some(now);
         }
         let can_sign = facts.keys_usable() > 0 || facts.capabilities.can_sign.is_empty();
+        let is_in_the_way = facts.keys_enabled() == 0
+            && facts
+                .rivals
+                .iter()
+                .any(|it| it.verdict == Verdict::Elsewhere);
         let passes = |check: &Check| match check {
             Check::Voter => facts
                 .view
                 .me
                 .is_some_and(|me| facts.view.voters.contains(&me)),
-            Check::Serving => !facts.capabilities.draining,
+            Check::Serving => !facts.capabilities.draining && !facts.has_retired,
             Check::Store => facts.capabilities.disk != DiskHealth::Full && !facts.view.is_stuck(),
             Check::Leader => self
                 .last_led
                 .is_some_and(|at| now.saturating_duration_since(at) < self.times.no_leader_grace),
-            Check::Keys => role != NodeRole::Leader || can_sign,
+            Check::Keys => (role != NodeRole::Leader || can_sign) && !is_in_the_way,
         };
         let failed: Vec<Check> = Check::ALL
             .into_iter()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::cluster::{Capabilities, Cluster, View};
+use crate::cluster::{Capabilities, Cluster, Rival, View};
 
 /// What a node knows of itself and of its cluster now.
 #[derive(Clone, Debug, Default)]
@@ -11,6 +11,10 @@ pub struct Facts {
     pub view: View,
     /// What the node can do.
     pub capabilities: Capabilities,
+    /// The nodes of other clusters that say they have a key.
+    pub rivals: Vec<Rival>,
+    /// Whether the node can never sign again.
+    pub has_retired: bool,
 }
 
 /// Returns the current facts of one node, without blocking.
@@ -21,9 +25,14 @@ impl Facts {
     #[must_use]
     pub fn source(cluster: &Cluster) -> Source {
         let cluster = cluster.clone();
-        Arc::new(move || Self {
-            view: cluster.view().borrow().clone(),
-            capabilities: cluster.capabilities(),
+        Arc::new(move || {
+            let view = cluster.view().borrow().clone();
+            Self {
+                view,
+                capabilities: cluster.capabilities(),
+                rivals: cluster.rivals(),
+                has_retired: cluster.has_retired(),
+            }
         })
     }
 

@@ -28,6 +28,7 @@ fn leader() -> Facts {
             can_sign: [(key(), true)].into(),
             ..Capabilities::default()
         },
+        ..Facts::default()
     }
 }
 

@@ -10,10 +10,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use raft_store::hello::Boot;
 use raft_store::identity::fingerprint_of;
+use raft_store::member::Fingerprint;
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -30,6 +31,8 @@ use crate::http_client::describe;
 
 /// How long a TLS handshake may take.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Too many handshakes are logged again only after this time without them.
+const QUIET_TIME: Duration = Duration::from_secs(60);
 /// The maximum number of connections of one member. It needs three, and more after timeouts. Also
 /// the maximum number of handshakes with one address of a member.
 const ONE_MEMBER_MAX: usize = 36;
@@ -94,7 +97,7 @@ pub async fn serve(
     };
     let of_members = Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX);
     let of_strangers = Admission::new(STRANGERS_MAX, STRANGERS_MAX / 4);
-    let mut connections = JoinSet::new();
+    let (mut connections, mut warned_at) = (JoinSet::new(), None);
     loop {
         let (tcp, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -110,7 +113,12 @@ pub async fn serve(
             false => &of_strangers,
         };
         let Ok(handshake) = places.admit(address.ip()) else {
-            tracing::warn!(%address, "peer port: connection closed, too many handshakes");
+            if warned_at
+                .replace(Instant::now())
+                .is_none_or(|at| at.elapsed() > QUIET_TIME)
+            {
+                tracing::warn!(%address, "peer port: connection closed, too many handshakes");
+            }
             continue;
         };
         let acceptor = acceptor.clone();
@@ -126,13 +134,14 @@ pub async fn serve(
 #[derive(Debug)]
 struct ForStranger {
     service: Arc<dyn PeerService>,
+    from: IpAddr,
     has_asked: AtomicBool,
 }
 
 impl PeerService for ForStranger {
     fn check(&self, _: Peer, kind: RequestKind, _: Boot) -> Result<(), CallError> {
         match kind {
-            RequestKind::Stop => Ok(()),
+            RequestKind::Stop | RequestKind::Card => Ok(()),
             RequestKind::Hello
             | RequestKind::Raft
             | RequestKind::Snapshot
@@ -156,9 +165,17 @@ impl PeerService for ForStranger {
             allowed = Err(CallError::NotHandled(text.to_owned()));
         }
         match allowed {
-            Ok(()) => self.service.handle(peer, request),
+            Ok(()) => self.meet((peer.key, Some(self.from)), request),
             Err(error) => Box::pin(async { Err(error) }),
         }
+    }
+
+    fn meet(
+        &self,
+        stranger: (Fingerprint, Option<IpAddr>),
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+        self.service.meet(stranger, request)
     }
 }
 
@@ -209,12 +226,13 @@ impl Acceptor {
         if let Client::Stranger = client {
             let service = ForStranger {
                 service: Arc::clone(&self.service),
+                from,
                 has_asked: AtomicBool::new(false),
             };
             let served = connection::serve(stream, Peer { id: 0, key }, &service);
-            // It keeps its place among the handshakes.
-            let served = timeout(HANDSHAKE_TIMEOUT, served).await;
-            return Ok(served.unwrap_or(Ok(()))?);
+            // It keeps its place among the handshakes. How it hangs up is not worth a line in the log.
+            drop(timeout(HANDSHAKE_TIMEOUT, served).await);
+            return Ok(());
         }
         drop(handshake);
         // Subscribe first, then look up the pin again: the key may have been removed since the

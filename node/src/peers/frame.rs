@@ -25,7 +25,7 @@ pub(super) struct Head {
 }
 
 /// Requests by code.
-const KINDS: [RequestKind; 7] = [
+const KINDS: [RequestKind; 8] = [
     RequestKind::Hello,
     RequestKind::Raft,
     RequestKind::Snapshot,
@@ -33,10 +33,11 @@ const KINDS: [RequestKind; 7] = [
     RequestKind::Join,
     RequestKind::Watch,
     RequestKind::Stop,
+    RequestKind::Card,
 ];
 
 /// The maximum size of what a stranger may send.
-const STOP_MAX: usize = 32 * 1024;
+const STRANGER_MAX: usize = 512 * 1024;
 
 /// The codes of responses.
 const OK: u8 = 0;
@@ -49,7 +50,7 @@ impl RequestKind {
         match self {
             Self::Snapshot => SNAPSHOT_MAX.saturating_add(MAX_FRAME),
             Self::Hello | Self::Raft | Self::Forward => MAX_FRAME,
-            Self::Stop => STOP_MAX,
+            Self::Stop | Self::Card => STRANGER_MAX,
             Self::Join | Self::Watch => 0,
         }
     }
@@ -146,10 +147,7 @@ pub(super) async fn write_response(
     id: u32,
     response: &Result<PeerMessage, CallError>,
 ) -> io::Result<()> {
-    let nobody = Boot {
-        counter: 0,
-        nonce: [0; 16],
-    };
+    let nobody = Boot::default();
     let (code, boot, body) = match response {
         Ok(message) => (OK, message.boot, message.body.as_slice()),
         Err(CallError::NotHandled(text)) => (NOT_HANDLED, nobody, text.as_bytes()),

@@ -88,6 +88,14 @@ struct Service {
 }
 
 impl PeerService for Service {
+    fn meet(
+        &self,
+        (key, _): (Fingerprint, Option<std::net::IpAddr>),
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+        self.handle(Peer { id: 0, key }, request)
+    }
+
     fn check(&self, _: Peer, _: RequestKind, _: Boot) -> Result<(), CallError> {
         Ok(())
     }

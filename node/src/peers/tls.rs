@@ -142,7 +142,7 @@ impl ClientCertVerifier for PinVerifier {
 const PROTOCOL: &[u8] = b"quorate";
 
 /// The protocol between nodes of two clusters. It carries only
-/// [`RequestKind::Stop`](super::transport::RequestKind::Stop).
+/// [`RequestKind::Card`](super::transport::RequestKind::Card), and its predecessor.
 pub(super) const STRANGERS: &[u8] = b"quorate-stop";
 
 /// Returns a configuration that accepts every pinned key. The accept loop finds out which node it
@@ -186,16 +186,12 @@ pub fn client_config(own_key: &OwnKey, node: u64, pin: Fingerprint) -> Result<Cl
     client(own_key, PinVerifier::Server { node, pin }, PROTOCOL)
 }
 
-/// Returns the same configuration for [`STRANGERS`].
+/// Returns a configuration that accepts the nodes of any cluster, for [`STRANGERS`].
 ///
 /// # Errors
 /// Returns an error if the crypto provider has no TLS 1.3.
-pub(super) fn strangers_client_config(
-    own_key: &OwnKey,
-    node: u64,
-    pin: Fingerprint,
-) -> Result<ClientConfig, Error> {
-    client(own_key, PinVerifier::Server { node, pin }, STRANGERS)
+pub(super) fn strangers_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
+    client(own_key, PinVerifier::Anyone, STRANGERS)
 }
 
 /// Returns a configuration that accepts any key, to find out which one a node has.

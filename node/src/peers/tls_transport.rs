@@ -1,7 +1,6 @@
 //! The transport of a real node: TLS 1.3 between pinned keys.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, select_ok};
 use parking_lot::Mutex;
+use raft_store::hello::Boot;
 use raft_store::identity::{NodeKey, fingerprint_of};
 use raft_store::member::{Fingerprint, Member};
 use raft_store::runtime;
@@ -91,16 +91,21 @@ impl Transport for TlsTransport {
         request: PeerRequest,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<PeerMessage, CallError>> {
-        Box::pin(async move {
-            if request.kind == RequestKind::Stop {
-                return call_stranger(&self.key, to, member, request, timeout).await;
-            }
-            self.client(to, member)?.call(request, timeout).await
-        })
+        Box::pin(async move { self.client(to, member)?.call(request, timeout).await })
     }
 
-    fn key_at<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Option<Fingerprint>> {
-        Box::pin(key_at(address))
+    fn call_stranger<'a>(
+        &'a self,
+        address: &'a str,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>> {
+        Box::pin(call_stranger(
+            &self.key,
+            address,
+            request,
+            [CONNECT_TIMEOUT, timeout],
+        ))
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
@@ -156,7 +161,9 @@ impl PeerClient {
         // Its connection closes when the caller gives up, so that the peer can forget the request.
         let own = Lane::default();
         let lane = match request.kind {
-            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop => &own,
+            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => {
+                &own
+            }
             RequestKind::Hello | RequestKind::Raft | RequestKind::Join => &self.messages,
             RequestKind::Forward => &self.forwarded,
         };
@@ -209,13 +216,17 @@ pub const OTHER_VERSION: &str = "it runs a version of Quorate that cannot talk t
 
 /// Returns the reason in words.
 fn describe(error: &io::Error) -> String {
-    let tls = error.get_ref().and_then(|error| error.downcast_ref());
-    match tls {
-        Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
-            OTHER_VERSION.to_owned()
-        }
-        _ => error.to_string(),
+    match is_other_version(error) {
+        true => OTHER_VERSION.to_owned(),
+        false => error.to_string(),
     }
+}
+
+fn is_other_version(error: &io::Error) -> bool {
+    let tls = error.get_ref().and_then(|error| error.downcast_ref());
+    tls == Some(&rustls::Error::AlertReceived(
+        AlertDescription::NoApplicationProtocol,
+    ))
 }
 
 /// Connects to the member at `address`. Adds all addresses of its name to `members`. TCP gets the time `limit`, and
@@ -258,30 +269,51 @@ async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// How long a node tries to connect to one of another cluster. Short, because that node can start at any
-/// moment, and must then get the order to stop soon.
+/// moment, and must then get a card soon.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends one request to a node that may be in another cluster. The error is
-/// [`CallError::Unknown`] if nothing answers there.
+/// Sends one request to a node that may be in another cluster. The times are those for TCP and for the response.
 async fn call_stranger(
     own_key: &OwnKey,
-    node: u64,
-    member: &Member,
+    address: &str,
     request: PeerRequest,
-    time: Duration,
-) -> Result<PeerMessage, CallError> {
-    let not_handled = |error: &dyn Display| CallError::NotHandled(error.to_string());
-    let now = Instant::now();
-    let deadline = now.checked_add(time).unwrap_or(now);
-    let config = strangers_client_config(own_key, node, member.fingerprint);
-    let config = Arc::new(config.map_err(|error| not_handled(&error))?);
-    let others = Addresses::default();
-    let connected = connect(config, &member.address, &others, CONNECT_TIMEOUT).await;
-    let stream = connected.map_err(|error| match error.kind() == io::ErrorKind::TimedOut {
-        true => CallError::Unknown(error.to_string()),
-        false => not_handled(&error),
-    })?;
-    Connection::open(stream).call(request, deadline).await
+    [to_connect, to_respond]: [Duration; 2],
+) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
+    let config = Arc::new(strangers_client_config(own_key).ok()?);
+    let stream = match connect(config, address, &Addresses::default(), to_connect).await {
+        Ok(stream) => stream,
+        Err(error) if is_other_version(&error) => {
+            let refused = CallError::NotHandled(OTHER_VERSION.to_owned());
+            return Some((key_at(address).await?, Err(refused)));
+        }
+        Err(_nobody) => return None,
+    };
+    let (_, tls) = stream.get_ref();
+    // Only a node knows this protocol. The address may belong to somebody else by now.
+    tls.alpn_protocol()?;
+    let key = fingerprint_of(tls.peer_certificates()?.first()?);
+    let deadline = Instant::now().checked_add(to_respond)?;
+    Some((key, Connection::open(stream).call(request, deadline).await))
+}
+
+/// The same for a program that is no node.
+pub(crate) async fn call_as_nobody(
+    address: &str,
+    kind: RequestKind,
+    body: Vec<u8>,
+) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
+    let own_key = OwnKey::new(&NodeKey::generate().ok()?).ok()?;
+    let message = PeerMessage {
+        boot: Boot::default(),
+        body,
+    };
+    call_stranger(
+        &own_key,
+        address,
+        PeerRequest { kind, message },
+        [RESPONSE_TIMEOUT; 2],
+    )
+    .await
 }
 
 /// How long [`key_at`] waits.

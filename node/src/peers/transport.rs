@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::fmt::Debug;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +35,6 @@ pub trait Transport: Debug + Send + Sync + 'static {
     ) -> Result<BoxFuture<'static, ()>, TransportError>;
 
     /// Sends a request to node `to`, if that has the key in `member`, and waits for the response.
-    /// [`RequestKind::Stop`] also reaches a node of another cluster.
     fn call<'a>(
         &'a self,
         to: u64,
@@ -43,8 +43,14 @@ pub trait Transport: Debug + Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<PeerMessage, CallError>>;
 
-    /// Returns the key of any node that listens at an address.
-    fn key_at<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Option<Fingerprint>>;
+    /// Sends one request to any node at an address, once that has answered as a node of Quorate. Returns its key and
+    /// the response, or `None` if no node is there.
+    fn call_stranger<'a>(
+        &'a self,
+        address: &'a str,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>>;
 
     /// Returns whether the machine of a member rejects connections, because nothing listens there.
     /// This is false if it is unknown.
@@ -67,6 +73,13 @@ pub trait PeerService: Debug + Send + Sync + 'static {
     fn handle(
         &self,
         peer: Peer,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
+
+    /// Handles the request of a node that need not be a member. It has this key, and connects from this address.
+    fn meet(
+        &self,
+        stranger: (Fingerprint, Option<IpAddr>),
         request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
 }
@@ -95,8 +108,10 @@ pub enum RequestKind {
     Join,
     /// Nothing. There is no response, so the sender notices when the other process ends.
     Watch,
-    /// What a node knows of a lost cluster. Nodes of any cluster may send it.
+    /// What nodes of 0.6.0 send instead of a card.
     Stop,
+    /// What a node says of its cluster. Nodes of any cluster may send it.
+    Card,
 }
 
 /// A request to a peer.

@@ -82,7 +82,7 @@ pub enum Failed {
         /// Where.
         place: String,
     },
-    /// Nodes of a cluster whose keys this one has recovered may sign the same levels.
+    /// Another cluster may sign the same levels.
     #[error("{reason}")]
     LostClusterSigns {
         /// Which nodes, and what to do.

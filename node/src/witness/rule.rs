@@ -4,8 +4,6 @@
 //! down. So in a confirmed state, everything that this cluster has signed is at or below the watermark. A valid
 //! signature of anything else needs the secret key.
 
-use std::cmp::Ordering;
-
 use raft_store::state::{EnrolledKey, HighWatermark};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level};
@@ -47,7 +45,7 @@ pub(super) fn of_another_signer<'a>(
 ) -> Option<&'a Pending> {
     let suspects = pending
         .iter()
-        .filter(|one| is_recent(key, head, &one.message) && !may_be_ours(key, &one.message));
+        .filter(|one| is_recent(key, head, &one.message) && !key.may_have_signed(&one.message));
     suspects.take(VERIFIED_MAX).find(|one| {
         // octez accepts a high s for tz3 keys.
         let signature = one.signature.clone().normalized();
@@ -63,21 +61,6 @@ fn is_recent(key: &EnrolledKey, head: Level, message: &ConsensusMessage) -> bool
     let first_level = key.policy.chains.first_level(message.chain());
     level >= head.get().saturating_add(ABOVE_HEAD)
         && first_level.is_some_and(|first| level >= first.get().saturating_sub(BELOW_FIRST_LEVEL))
-}
-
-/// Returns whether this cluster, or the signer whose watermarks it has imported, may have signed a message.
-fn may_be_ours(key: &EnrolledKey, message: &ConsensusMessage) -> bool {
-    let Some(watermark) = watermark(key, message.chain()) else {
-        return false;
-    };
-    match message.level_round().cmp(&watermark.level_round) {
-        Ordering::Less => true,
-        Ordering::Equal => {
-            let (granted, _) = watermark.granted();
-            granted.is_none_or(|digest| digest == message.digest())
-        }
-        Ordering::Greater => false,
-    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Finding, Witness, rule};
 use crate::chain_head::ChainHead;
-use crate::cluster::{Cluster, after};
+use crate::cluster::{Cluster, after, proven};
 use crate::config::{MINUTE, Times};
 use crate::octez_node::OctezNode;
 use crate::octez_node::mempool::Pending;
@@ -109,7 +109,11 @@ impl Witness {
                         .map(|head| head.min(mempool.level().unwrap_or(head)));
                 }
                 if let Some(pending) = one.look(*hash, replica, &mempool).await {
-                    self.judge((*hash, one), &pending, &cluster, &times).await;
+                    let proof = |key: &EnrolledKey| {
+                        let head = one.head.filter(|_| key.generation == one.generation)?;
+                        rule::of_another_signer(key, head, &pending).cloned()
+                    };
+                    self.judge((*hash, None), proof, &cluster, &times).await;
                 }
             }
             let blind = watched.iter().find_map(|(hash, one)| one.blind(*hash));
@@ -123,23 +127,45 @@ impl Witness {
         }
     }
 
-    /// Disables the key if one of these preattestations proves another signer.
+    /// Disables the keys for which a node of another cluster shows a proof. Runs until it is aborted.
+    pub async fn read_cards(self, cluster: Cluster, times: Times) {
+        let mut tick = interval(times.heartbeat);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            if !cluster.view().borrow().is_leader {
+                continue;
+            }
+            for (address, last) in cluster.proofs() {
+                let proof = |key: &EnrolledKey| {
+                    let (message, signature) = (proven(key, &last)?, last.signature.clone());
+                    Some(Pending { message, signature })
+                };
+                self.judge((last.key, Some(address)), proof, &cluster, &times)
+                    .await;
+            }
+        }
+    }
+
+    /// Disables a key if `proof` finds a message that only another signer can have signed.
     async fn judge(
         &self,
-        (hash, watched): (PublicKeyHash, &Watched),
-        pending: &[Pending],
+        (hash, shown_by): (PublicKeyHash, Option<String>),
+        proof: impl Fn(&EnrolledKey) -> Option<Pending>,
         cluster: &Cluster,
         times: &Times,
     ) -> Option<()> {
         let replica = cluster.replica()?;
-        let proof =
-            || rule::of_another_signer(&watched.key(hash, replica)?, watched.head?, pending);
+        let proof = || {
+            let key = replica.state().keys.get(&hash).cloned()?;
+            Some((proof(&key)?, key.generation))
+        };
         proof()?;
         // A leader that was deposed, or has just been elected, may not know the last grants.
         if !mutant::active(Mutant::OwnSignatureAccused) {
             replica.confirm(after(cluster.deadline())).await.ok()?;
         }
-        let Pending { message, signature } = proof()?;
+        let (Pending { message, signature }, generation) = proof()?;
         let LevelRound { level, round } = message.level_round();
         let finding = Finding {
             chain: message.chain(),
@@ -148,22 +174,23 @@ impl Witness {
             bytes: hex::encode(message.bytes()),
             signature: signature.clone(),
             at_s: cluster.now().as_secs(),
-            generation: watched.generation.saturating_add(1),
+            generation: generation.saturating_add(1),
+            shown_by,
         };
         replica.auditor().emit(|| AuditEvent::OtherSigner {
             key: hash,
             bytes: message.bytes(),
-            signature,
+            signature: &signature,
         });
         tracing::error!(
-            key = %hash, %level, %round, bytes = finding.bytes, %signature,
+            key = %hash, %level, %round, bytes = finding.bytes, %signature, shown_by = finding.shown_by,
             "another signer uses this key, so it is disabled here; switch that signer off, then run `quorate key enable {hash}`"
         );
         // First, because the command may be committed although its reply is lost.
         self.0.records.lock().findings.insert(hash, finding);
         let disable = OperatorCommand::Disable {
             key: hash,
-            generation: watched.generation,
+            generation,
         };
         let committed = cluster.propose(disable, after(times.operator_deadline));
         match committed.await.map(|committed| committed.outcome) {

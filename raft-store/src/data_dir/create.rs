@@ -7,7 +7,8 @@ use std::{
 };
 
 use super::{
-    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, PEERS, SNAPSHOT,
+    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED,
+    PEERS, SNAPSHOT,
     directory::{self, Directory},
     earlier,
     files::Files,
@@ -25,7 +26,13 @@ use crate::{
 /// What `prepare` deletes. The identity is the first, because nothing opens the others without it.
 const CONTENT: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];
 /// What else a node leaves in its directory, and another node must not find.
-const LEFTOVERS: [&str; 4] = [CREATING, CONVERTING, earlier::OLD_GUARD, "db.checked"];
+const LEFTOVERS: [&str; 5] = [
+    CREATING,
+    CONVERTING,
+    LAST_SIGNED,
+    earlier::OLD_GUARD,
+    "db.checked",
+];
 
 impl DataDir {
     /// Creates a node with a new key and an empty database, durably. Returns its fingerprint.

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 
 use crate::hello::{Boot, Hello, PeerCheckError, PeerRecord};
+use crate::member::Member;
 
 /// What a node remembers of its peers, by node id. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +34,14 @@ impl PeerRecords {
     #[must_use]
     pub fn address(&self, peer: u64) -> Option<String> {
         self.0.lock().get(&peer)?.address.clone()
+    }
+
+    /// Returns a member with its last address.
+    pub fn present(&self, peer: u64, member: &Member) -> Member {
+        Member {
+            address: self.address(peer).unwrap_or_else(|| member.address.clone()),
+            fingerprint: member.fingerprint,
+        }
     }
 
     /// Sets the address of a peer, until it reports another one.

@@ -137,5 +137,6 @@ pub(super) async fn watch(cluster: Cluster, mempool: SimMempool) {
         witness_interval: mempool::INTERVAL,
         ..Times::default()
     };
-    Witness::default().watch(cluster, mempool, times).await;
+    let cards = Witness::default().read_cards(cluster.clone(), times.clone());
+    tokio::join!(cards, Witness::default().watch(cluster, mempool, times));
 }

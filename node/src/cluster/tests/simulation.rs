@@ -134,10 +134,7 @@ impl World {
         sleep(DELAY).await;
         let port = lock(&self.ports).get(&to.address).cloned()?;
         let kind = request.kind;
-        let id = match kind == RequestKind::Stop {
-            true => Some(0),
-            false => port.pins.node(&key),
-        };
+        let id = port.pins.node(&key);
         let id = id.filter(|_| port.key == to.fingerprint && self.connected(from, port.node))?;
         let handling = port.service.handle(Peer { id, key }, request);
         let response = tokio::select! {
@@ -199,10 +196,14 @@ impl Transport for End {
         })
     }
 
-    fn key_at<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Option<Fingerprint>> {
-        let port = lock(&self.world.ports).get(address).cloned();
-        let port = port.filter(|port| self.world.connected(self.node, port.node));
-        Box::pin(async move { port.map(|port| port.key) })
+    /// These tests have one cluster.
+    fn call_stranger<'a>(
+        &'a self,
+        _address: &'a str,
+        _request: PeerRequest,
+        _time: Duration,
+    ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>> {
+        Box::pin(async { None })
     }
 
     fn is_refused<'a>(&'a self, member: &'a Address) -> BoxFuture<'a, bool> {

@@ -1,8 +1,8 @@
 //! Reports the nodes of lost clusters that may still sign.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use raft_store::member::Fingerprint;
+use raft_store::member::{Fingerprint, Member};
 use raft_store::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -24,27 +24,40 @@ pub struct OldNode {
 impl OldNode {
     /// Returns all old nodes in the state of a cluster.
     pub fn all(state: &State) -> Vec<Self> {
-        Self::with(state, &BTreeMap::new())
+        Self::with(state, &BTreeSet::new())
     }
 
     /// The same with those that run, also if an operator said that they cannot return.
-    pub(super) fn with(state: &State, running: &BTreeMap<Fingerprint, String>) -> Vec<Self> {
-        let nodes = state.lost_clusters.iter().flat_map(|(cluster, lost)| {
-            let nodes = lost.nodes.iter();
-            nodes.map(move |(id, node)| (cluster, *id, node))
-        });
-        let nodes = nodes.filter_map(|(cluster, id, node)| {
-            let fingerprint = node.member.fingerprint;
-            let runs = running.get(&fingerprint).cloned();
-            (!node.stopped || runs.is_some()).then(|| Self {
-                cluster_id: hex::encode(cluster),
-                id,
-                address: node.member.address.clone(),
-                fingerprint,
-                runs,
-            })
+    pub(super) fn with(state: &State, running: &BTreeSet<Fingerprint>) -> Vec<Self> {
+        let nodes = Self::lost(state).filter_map(|(mut node, has_stopped)| {
+            let runs = running.contains(&node.fingerprint);
+            node.runs = runs.then(|| "it has accepted no order".to_owned());
+            (!has_stopped || runs).then_some(node)
         });
         nodes.collect()
+    }
+
+    /// Returns the nodes of lost clusters that cannot return.
+    pub(crate) fn stopped(state: &State) -> impl Iterator<Item = Self> {
+        Self::lost(state).filter_map(|(node, has_stopped)| has_stopped.then_some(node))
+    }
+
+    /// Creates the report of a node that was not found.
+    pub(crate) fn new(cluster: [u8; 16], id: u64, member: Member) -> Self {
+        Self {
+            cluster_id: hex::encode(cluster),
+            id,
+            address: member.address,
+            fingerprint: member.fingerprint,
+            runs: None,
+        }
+    }
+
+    fn lost(state: &State) -> impl Iterator<Item = (Self, bool)> {
+        state.lost_clusters.iter().flat_map(|(cluster, lost)| {
+            let nodes = lost.nodes.iter();
+            nodes.map(|(id, node)| (Self::new(*cluster, *id, node.member.clone()), node.stopped))
+        })
     }
 
     /// Says what is wrong and what to do.

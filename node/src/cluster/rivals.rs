@@ -1,0 +1,315 @@
+//! Keeps a second cluster with the same key from signing beside this one.
+//!
+//! Nodes that meet show each other the last signature of each key. A cluster that sees one which it has not made
+//! disables that key. A cluster that has not signed yet lets the other go first. `rivals/rule.rs` has the whole rule.
+//!
+//! This file keeps the cards that a node has got. Each node also puts them into its hellos, so that the leader
+//! decides with its own state before its next grant.
+
+mod calling;
+mod card;
+mod earlier;
+mod memory;
+mod old_node;
+mod report;
+mod rule;
+mod stopping;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft_store::codec;
+use raft_store::lost_cluster::Orders;
+use raft_store::member::Fingerprint;
+use raft_store::mutant::{self, Mutant};
+use raft_store::state::State;
+use serde::{Deserialize, Serialize};
+use tezos::message::ConsensusMessage;
+use tezos::{ChainId, Level, PublicKeyHash};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+
+pub use self::calling::card_at;
+pub(super) use self::calling::run;
+pub use self::card::{Card, Claim, LastSigned};
+use self::memory::Memory;
+pub(super) use self::memory::keep;
+pub use self::old_node::OldNode;
+pub use self::report::Rival;
+use self::rule::Side;
+pub use self::rule::Verdict;
+pub(crate) use self::rule::proven;
+use super::{Cluster, Inner, after, responds};
+use crate::config::{DISTANCE_MAX, stretch};
+use crate::reply::Failed;
+
+/// The time in which a node gets a card from each node that calls it. A call needs three round trips, and nobody has
+/// measured the distance between two clusters.
+pub(super) const MEETING_TIME: Duration = stretch(Duration::from_secs(2), 3, DISTANCE_MAX);
+
+/// The tag of the cards in a hello.
+const TAG: u8 = 6;
+
+/// The maximum number of cards that a node keeps. Those that weigh least go first.
+const KEPT_MAX: usize = 16;
+
+/// The maximum number of cards in a hello, and of claims on each.
+const PASSED_MAX: usize = 8;
+
+/// The number of levels that a new key leaves to another cluster.
+const GIVE_WAY_LEVELS: usize = 3;
+
+/// What a node knows of other clusters.
+#[derive(Debug)]
+pub(super) struct Rivals {
+    /// The last card of each node, and when it came.
+    cards: Mutex<BTreeMap<Fingerprint, (Met, Instant)>>,
+    /// By key, chain and first level.
+    gave_way: Mutex<BTreeMap<(PublicKeyHash, ChainId, Level), LeftOut>>,
+    memory: Mutex<Memory>,
+    /// The order that stops this node.
+    order: OnceLock<Orders>,
+    /// Its card, once it has stopped.
+    last_card: watch::Sender<Option<Card>>,
+    /// Wakes the hellos.
+    pub(super) news: Notify,
+}
+
+/// The levels that this leader has left to another cluster, and since when.
+type LeftOut = (BTreeSet<Level>, Instant);
+
+/// A card with verified signatures.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Met {
+    sender: Fingerprint,
+    card: Card,
+}
+
+impl Met {
+    fn weight(&self, side: &Side<'_>) -> Option<Verdict> {
+        let Self { sender, card } = self;
+        let claims = card.claims.iter();
+        let verdicts = claims.filter_map(|claim| side.weigh(*sender, card, claim));
+        let handover = side.handover(*sender, card).map(|_| Verdict::Close);
+        verdicts.chain(handover).max()
+    }
+}
+
+impl Rivals {
+    pub(super) fn new(data_dir: &raft_store::data_dir::DataDir) -> Self {
+        Self {
+            cards: Mutex::default(),
+            gave_way: Mutex::default(),
+            memory: Mutex::new(Memory::load(data_dir)),
+            order: OnceLock::new(),
+            last_card: watch::Sender::new(None),
+            news: Notify::new(),
+        }
+    }
+
+    /// Returns whether a new key still leaves this level to the other cluster. That one also needs time to show
+    /// its signature, which matters on a fast chain.
+    fn gives_way(&self, ours: &Claim, chain: ChainId, level: Level) -> bool {
+        if level < ours.first || Some(level) <= ours.highest {
+            return false; // it is refused in any case
+        }
+        let mut all = self.gave_way.lock();
+        let entry = all.entry((ours.key, chain, ours.first));
+        let (levels, since) = entry.or_insert_with(|| (BTreeSet::new(), Instant::now()));
+        if levels.len() < GIVE_WAY_LEVELS || mutant::active(Mutant::GivesWayForEver) {
+            levels.insert(level);
+        }
+        levels.contains(&level) || since.elapsed() < MEETING_TIME
+    }
+}
+
+impl Inner {
+    /// Calls `read` with this side of a meeting. After a start, its state includes the entries that are not applied yet.
+    fn with_side<T>(&self, read: impl FnOnce(&Side<'_>) -> T) -> T {
+        let me = self.data_dir.fingerprint();
+        let (cluster, members, trusted) = {
+            let view = self.view.borrow();
+            let members = view.members.iter();
+            let members = members.map(|(id, member)| (view.peers.get(id), member.fingerprint));
+            let trusted = members.clone().filter(|(peer, _)| {
+                peer.is_some_and(|peer| {
+                    responds(peer, &self.times) && peer.running_boot().is_some()
+                })
+            });
+            let trusted = trusted.map(|(_, key)| key).chain([me]).collect();
+            (view.cluster, members.map(|(_, key)| key).collect(), trusted)
+        };
+        let read = |state: &State| {
+            read(&Side {
+                cluster,
+                state,
+                me,
+                members,
+                trusted,
+            })
+        };
+        let Some(raft_node) = self.raft_node.get() else {
+            return read(&State::default());
+        };
+        let (applied, (whole, end)) = (raft_node.replica.state(), &raft_node.at_start);
+        let is_behind = applied.applied().is_none_or(|id| id.index < *end);
+        read(if is_behind { whole } else { &applied })
+    }
+
+    /// Takes the card of the node with this key.
+    async fn hear(self: &Arc<Self>, sender: Fingerprint, mut card: Card) {
+        if let Some(order) = self.with_side(|side| side.order(&card).cloned()) {
+            self.begin_to_stop(order);
+        }
+        if self.rivals.order.get().is_some() {
+            return self.hear_when_stopped(sender, &card).await;
+        }
+        self.with_side(|side| {
+            side.verify(&mut card);
+            let (met, mut cards) = (Met { sender, card }, self.rivals.cards.lock());
+            let weight = met.weight(side);
+            let before = cards.insert(sender, (met, Instant::now()));
+            if weight >= Some(Verdict::GiveWay) && weight != before.and_then(|it| it.0.weight(side))
+            {
+                self.rivals.news.notify_one();
+            }
+            if cards.len() > KEPT_MAX {
+                let ranks = cards
+                    .values()
+                    .map(|(met, at)| (met.weight(side), *at, met.sender));
+                let least = ranks.min().map(|(_, _, sender)| sender);
+                cards.retain(|sender, _| Some(*sender) != least);
+            }
+        });
+    }
+
+    /// Returns the cards that this node has just got, and the proofs that still wait for their entry.
+    fn own_cards(&self, side: &Side<'_>) -> Vec<Met> {
+        let mut cards = self.rivals.cards.lock();
+        cards.retain(|_, (met, at)| {
+            at.elapsed() < MEETING_TIME || met.weight(side) >= Some(Verdict::Disable)
+        });
+        cards.values().map(|(met, _)| met.clone()).collect()
+    }
+
+    /// Calls `read` with the cards of this node and of its peers. Returns the default if there are none.
+    fn with_cards<T: Default>(&self, read: impl FnOnce(&Side<'_>, &[Met]) -> T) -> T {
+        let mut cards: Vec<Met> = {
+            let view = self.view.borrow();
+            let peers = view.peers.values().filter(|it| responds(it, &self.times));
+            let passed = peers.filter_map(|peer| peer.trusted_hello()?.more.get(&TAG));
+            let passed =
+                passed.flat_map(|bytes| codec::decode::<Vec<Met>>(bytes).unwrap_or_default());
+            passed.filter(|met| met.card.is_valid()).collect()
+        };
+        if cards.is_empty() && self.rivals.cards.lock().is_empty() {
+            return T::default();
+        }
+        self.with_side(|side| {
+            cards.extend(self.own_cards(side));
+            read(side, &cards)
+        })
+    }
+
+    /// Adds the last signatures to a hello, and the cards and claims that weigh most.
+    pub(super) fn add_rivals(&self, more: &mut BTreeMap<u8, Vec<u8>>) {
+        self.add_last_signed(more);
+        let passed = self.with_side(|side| {
+            let mut cards = self.own_cards(side);
+            cards.retain(|met| met.weight(side).is_some());
+            cards.sort_by_cached_key(|met| Reverse(met.weight(side)));
+            cards.truncate(PASSED_MAX);
+            for Met { sender, card } in &mut cards {
+                let mut claims = card.claims.clone();
+                claims.sort_by_cached_key(|claim| Reverse(side.weigh(*sender, card, claim)));
+                claims.truncate(PASSED_MAX);
+                (card.claims, card.orders) = (claims, BTreeMap::new());
+            }
+            cards
+        });
+        if !passed.is_empty() {
+            more.extend(codec::encode(&passed).map(|bytes| (TAG, bytes)));
+        }
+    }
+
+    /// Returns the rival that weighs most for a key on a chain.
+    fn rival(&self, key: PublicKeyHash, chain: ChainId) -> Option<Rival> {
+        self.with_cards(|side, cards| {
+            let rivals = cards.iter().filter_map(|Met { sender, card }| {
+                Some(Rival {
+                    verdict: side.verdict(*sender, card, (key, Some(chain)))?,
+                    address: card.address.clone(),
+                    key,
+                })
+            });
+            rivals.max()
+        })
+    }
+}
+
+impl Cluster {
+    /// Waits until no other cluster keeps this leader from signing a message.
+    ///
+    /// # Errors
+    /// Returns an error if one still does after the time for an election, or if this cluster gives way.
+    pub(crate) async fn wait_for_rivals(
+        &self,
+        key: PublicKeyHash,
+        message: &ConsensusMessage,
+    ) -> Result<(), Failed> {
+        let (inner, chain, level) = (&self.0, message.chain(), message.level_round().level);
+        let end = after(self.stretch(inner.times.leader_wait, 3));
+        while let Some(rival) = inner
+            .rival(key, chain)
+            .filter(|it| it.verdict >= Verdict::GiveWay)
+        {
+            let (is_leader, leader) = {
+                let view = inner.view.borrow();
+                (view.is_leader, view.leader)
+            };
+            if !is_leader {
+                return Err(Failed::NotLeader { leader });
+            }
+            if rival.verdict == Verdict::GiveWay {
+                let ours =
+                    inner.with_side(|side| Claim::of(key, side.state.keys.get(&key)?, Some(chain)));
+                return match ours.is_some_and(|ours| inner.rivals.gives_way(&ours, chain, level)) {
+                    true => Err(rival.into()),
+                    false => Ok(()),
+                };
+            }
+            if Instant::now() >= end {
+                return Err(rival.into());
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+
+    /// Returns a failure if another cluster with a majority says that it signs with a key. A load balancer then tries
+    /// the next node, which it would not do after a refusal.
+    pub(crate) fn signed_elsewhere(&self, key: PublicKeyHash, chain: ChainId) -> Option<Failed> {
+        let rival = self.0.rival(key, chain);
+        let rival =
+            rival.filter(|rival| !matches!(rival.verdict, Verdict::Stranded | Verdict::Warn));
+        rival.map(Failed::from)
+    }
+
+    /// Returns the signatures on cards that may prove another signer, with the address of each sender.
+    pub(crate) fn proofs(&self) -> Vec<(String, LastSigned)> {
+        self.0.with_cards(|side, cards| {
+            let proofs = cards.iter().flat_map(|Met { sender, card }| {
+                let is_proof =
+                    |claim: &&Claim| side.weigh(*sender, card, claim) == Some(Verdict::Disable);
+                let claims = card.claims.iter().filter(is_proof);
+                let proofs =
+                    claims.filter_map(|claim| Some((card.address.clone(), claim.last.clone()?)));
+                proofs.collect::<Vec<_>>()
+            });
+            proofs.collect()
+        })
+    }
+}

@@ -1,0 +1,274 @@
+//! Exchanges cards: calls each known address where no trusted member answers, and answers the calls of others.
+//!
+//! These are the addresses of members, of lost nodes, and for 30 days those of nodes that cannot return. An operator
+//! can be wrong about that, or restore a disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::codec;
+use raft_store::command::OperatorCommand;
+use raft_store::lost_cluster::{LostCluster, ORDERS_MAX, Orders};
+use raft_store::member::Fingerprint;
+use raft_store::mutant::{self, Mutant};
+use raft_store::policy::StopRequest;
+use raft_store::runtime::within;
+use raft_store::state::NodeStatus;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::MEETING_TIME;
+use super::card::{Card, Claim, NODES_MAX};
+use crate::cluster::peer_server::not_handled;
+use crate::cluster::{Cluster, Inner, after};
+use crate::peers::tls_transport;
+use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
+use crate::reply::Reply;
+use crate::request::SignerRequest;
+
+/// The time between two calls to one address.
+const CALL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until it is aborted.
+pub(in crate::cluster) async fn run(cluster: Cluster) {
+    tokio::join!(call_all(&cluster), commit(&cluster));
+}
+
+async fn call_all(cluster: &Cluster) {
+    let inner = &cluster.0;
+    let mut tick = interval(inner.times.hello_interval);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut tasks, mut seen) = (JoinSet::new(), BTreeMap::new());
+    let mut calls = BTreeMap::<String, AbortHandle>::new();
+    loop {
+        tick.tick().await;
+        while tasks.try_join_next().is_some() {}
+        let mut before = std::mem::take(&mut calls);
+        for address in inner.addresses() {
+            let call = before.remove(&address).unwrap_or_else(|| {
+                tasks.spawn(within(Arc::clone(inner).keep_calling(address.clone())))
+            });
+            calls.insert(address, call);
+        }
+        before.values().for_each(AbortHandle::abort);
+        cluster.log_rivals(&mut seen);
+    }
+}
+
+/// Commits what stopped nodes have handed over, and the orders for lost clusters.
+async fn commit(cluster: &Cluster) {
+    let inner = &cluster.0;
+    let mut tick = interval(inner.times.heartbeat);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let mut commands: Vec<_> = inner.with_cards(|side, _| {
+            let cards = inner.own_cards(side).into_iter();
+            cards
+                .filter_map(|met| side.handover(met.sender, &met.card))
+                .collect()
+        });
+        commands.extend(cluster.sign_order().await);
+        for command in commands {
+            let text = command.to_string();
+            match cluster.propose(command, after(cluster.deadline())).await {
+                Ok(_) => tracing::info!(command = text, "news of a lost cluster"),
+                Err(error) => {
+                    tracing::debug!(%error, "news of a lost cluster are not committed yet")
+                }
+            }
+        }
+    }
+}
+
+impl Cluster {
+    /// Has a key sign the order for a lost cluster, if this node leads and one is missing.
+    async fn sign_order(&self) -> Option<OperatorCommand> {
+        let signer = self
+            .key_holder()
+            .filter(|_| self.0.view.borrow().is_leader)?;
+        if self.replica()?.state().lost_clusters.is_empty() {
+            return None;
+        }
+        // A share signs only what the baker asks for.
+        let own = self.capabilities();
+        let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key));
+        let request = self.0.with_side(|side| {
+            let mut open = side
+                .lost_clusters()
+                .filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
+            open.find_map(|(cluster, lost)| {
+                let key = *keys.clone().find(|key| !lost.orders.contains_key(key))?;
+                Some(StopRequest { key, cluster })
+            })
+        })?;
+        let (key, id) = (request.key, request.cluster);
+        let Reply::Proven { proof } = signer.sign(SignerRequest::Stop(request), None).await else {
+            return None;
+        };
+        let (nodes, orders) = (BTreeMap::new(), Orders::from([(key, proof)]));
+        let (add, signed) = (Box::new(LostCluster { nodes, orders }), Vec::new());
+        Some(OperatorCommand::LostCluster { id, add, signed })
+    }
+}
+
+impl Inner {
+    /// Returns the addresses to call.
+    fn addresses(&self) -> BTreeSet<String> {
+        let (members, answering) = (self.view.borrow().members.clone(), self.peers.addresses());
+        let (mut all, mut taken) = (BTreeSet::new(), BTreeSet::from([self.address.clone()]));
+        let retired = self.with_side(|side| {
+            for (id, member) in members.iter().filter(|(_, it)| it.fingerprint != side.me) {
+                match answering
+                    .get(id)
+                    .filter(|_| side.trusted.contains(&member.fingerprint))
+                {
+                    Some(address) => drop(taken.insert(address.clone())),
+                    None => all.extend(self.peers.possible_addresses(*id, member)),
+                }
+            }
+            let lost = side
+                .lost_clusters()
+                .flat_map(|(_, lost)| lost.nodes.values());
+            let lost = lost.filter(|_| !mutant::active(Mutant::OldNodesNotStopped));
+            let (stopped, missing): (Vec<_>, Vec<_>) = lost.partition(|node| node.stopped);
+            all.extend(missing.iter().map(|node| node.member.address.clone()));
+            let removed = side.state.nodes.iter();
+            let removed = removed.filter(|(_, node)| node.status == NodeStatus::Removed);
+            let removed =
+                removed.map(|(id, node)| self.data_dir.peer_records().present(*id, &node.member));
+            let stopped = stopped.iter().map(|node| node.member.clone());
+            removed.chain(stopped).collect::<Vec<_>>()
+        });
+        if !mutant::active(Mutant::StoppedNodesNotCalled) {
+            let mut memory = self.rivals.memory.lock();
+            let called = retired.into_iter().filter(|node| memory.is_called(node));
+            all.extend(called.map(|node| node.address));
+        }
+        all.difference(&taken).cloned().collect()
+    }
+
+    /// Returns a card that only names the cluster and its members.
+    pub(super) fn bare_card(&self) -> Card {
+        let view = self.view.borrow();
+        let members = view.members.iter().map(|(id, member)| {
+            let mut member = self.data_dir.peer_records().present(*id, member);
+            if view.me == Some(*id) {
+                member.address.clone_from(&self.address);
+            }
+            (*id, member)
+        });
+        Card {
+            cluster: view.cluster,
+            address: self.address.clone(),
+            members: members.collect(),
+            ..Card::default()
+        }
+    }
+
+    /// Returns the card of this node. One that is stopping has it only after it has stopped.
+    pub(super) async fn card(&self) -> Card {
+        if self.rivals.order.get().is_some() {
+            let mut last = self.rivals.last_card.subscribe();
+            let last = last.wait_for(Option::is_some).await;
+            return last.ok().and_then(|card| card.clone()).unwrap_or_default();
+        }
+        let mut card = self.bare_card();
+        {
+            let view = self.view.borrow();
+            let reached = view.responding_voters(&self.times);
+            card.majority
+                .extend(reached.filter_map(|id| Some(view.members.get(&id)?.fingerprint)));
+            if card.majority.len().saturating_mul(2) <= view.voters.len() {
+                card.majority.clear();
+            }
+        }
+        self.with_side(|side| {
+            let orders = side
+                .lost_clusters()
+                .map(|(id, lost)| (id, lost.orders.clone()));
+            card.orders = orders.take(NODES_MAX).collect();
+            card.claims = Claim::all(side.state);
+        });
+        self.rivals.memory.lock().add_to(&mut card.claims);
+        card
+    }
+
+    /// Calls an address once a second.
+    pub(super) async fn keep_calling(self: Arc<Self>, address: String) {
+        let mut tick = interval(CALL_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            self.exchange_cards(&address).await;
+        }
+    }
+
+    async fn exchange_cards(self: &Arc<Self>, address: &str) -> Option<()> {
+        let body = codec::encode(&self.card().await).ok()?;
+        let (key, answer) = self.call_stranger(address, RequestKind::Card, body).await?;
+        let mut card = match answer {
+            Ok(answer) => read(&answer.body).ok()?,
+            Err(CallError::NotHandled(_)) => self.call_earlier(address, key).await?,
+            Err(CallError::Unknown(_)) => return None,
+        };
+        address.clone_into(&mut card.address);
+        self.hear(key, card).await;
+        Some(())
+    }
+
+    pub(super) async fn call_stranger(
+        &self,
+        address: &str,
+        kind: RequestKind,
+        body: Vec<u8>,
+    ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
+        let (boot, transport) = (self.data_dir.boot(), &self.clients.transport);
+        let message = PeerMessage { boot, body };
+        let request = PeerRequest { kind, message };
+        transport
+            .call_stranger(address, request, MEETING_TIME)
+            .await
+    }
+
+    /// Answers a node that has this key, and need not be a member.
+    pub(in crate::cluster) async fn answer_stranger(
+        self: &Arc<Self>,
+        (key, ip): (Fingerprint, Option<IpAddr>),
+        request: PeerRequest,
+    ) -> Result<Vec<u8>, CallError> {
+        if request.kind == RequestKind::Stop {
+            return self.answer_earlier(key, &request.message.body).await;
+        }
+        let mut card = read(&request.message.body)?;
+        // An operator may have to block the sender, so its own word does not count.
+        let port = card
+            .address
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok());
+        if let Some((ip, port)) = ip.zip(port) {
+            card.address = SocketAddr::new(ip.to_canonical(), port).to_string();
+        }
+        self.hear(key, card).await;
+        codec::encode(&self.card().await).map_err(not_handled)
+    }
+}
+
+fn read(body: &[u8]) -> Result<Card, CallError> {
+    let card = codec::decode(body).ok().filter(Card::is_valid);
+    card.ok_or_else(|| not_handled("this is not a valid card"))
+}
+
+/// Returns the key of any node that listens at an address, and its card unless it runs an earlier version.
+pub async fn card_at(address: &str) -> Option<(Fingerprint, Option<Card>)> {
+    let nobody = Card {
+        address: address.to_owned(),
+        ..Card::default()
+    };
+    let body = codec::encode(&nobody).ok()?;
+    let (key, answer) = tls_transport::call_as_nobody(address, RequestKind::Card, body).await?;
+    Some((key, answer.and_then(|answer| read(&answer.body)).ok()))
+}

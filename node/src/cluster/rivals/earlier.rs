@@ -1,0 +1,107 @@
+//! Talks to nodes up to 0.6.0. They have no cards, only one message about a lost cluster.
+
+use std::sync::Arc;
+
+use raft_store::codec;
+use raft_store::lost_cluster::Orders;
+use raft_store::member::Fingerprint;
+use serde::{Deserialize, Serialize};
+use tezos::{ChainId, Level, PublicKeyHash};
+
+use super::card::{Card, Claim};
+use super::rule::Side;
+use crate::cluster::Inner;
+use crate::cluster::peer_server::not_handled;
+use crate::peers::transport::{CallError, RequestKind};
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Message {
+    /// The id of the lost cluster.
+    cluster: [u8; 16],
+    /// The signed orders that the sender knows.
+    orders: Orders,
+    /// The highest level of each key on each chain, if the sender can never sign again.
+    stopped: Option<Vec<(PublicKeyHash, ChainId, Level)>>,
+}
+
+impl Message {
+    /// Returns what a card says about one cluster.
+    fn about(cluster: [u8; 16], card: &Card) -> Self {
+        let levels = card.claims.iter();
+        let levels = levels.filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
+        let has_stopped = card.cluster == Some(cluster) && !card.stopped.is_empty();
+        Self {
+            cluster,
+            orders: card.orders.get(&cluster).cloned().unwrap_or_default(),
+            stopped: has_stopped.then(|| levels.collect()),
+        }
+    }
+}
+
+impl Inner {
+    /// Sends the message to a node that has refused a card, and returns what its card would say.
+    pub(super) async fn call_earlier(&self, address: &str, key: Fingerprint) -> Option<Card> {
+        let lost = self.with_side(|side| side.lost(key).map(|(id, _)| id));
+        let own = self.card().await;
+        let body = codec::encode(&Message::about(lost.or(own.cluster)?, &own)).ok()?;
+        let (again, answer) = self.call_stranger(address, RequestKind::Stop, body).await?;
+        // The first builds do not answer even this.
+        let message = answer
+            .ok()
+            .and_then(|answer| codec::decode(&answer.body).ok());
+        (again == key).then(|| self.with_side(|side| self.as_card(side, key, message)))
+    }
+
+    pub(super) async fn answer_earlier(
+        self: &Arc<Self>,
+        key: Fingerprint,
+        body: &[u8],
+    ) -> Result<Vec<u8>, CallError> {
+        let message: Message = codec::decode(body).map_err(not_handled)?;
+        let cluster = message.cluster;
+        let card = self.with_side(|side| self.as_card(side, key, Some(message)));
+        self.hear(key, card).await;
+        codec::encode(&Message::about(cluster, &self.card().await)).map_err(not_handled)
+    }
+
+    /// A lost node that runs counts as if it had all keys, and reached the other lost nodes that run.
+    fn as_card(&self, side: &Side<'_>, sender: Fingerprint, message: Option<Message>) -> Card {
+        let (mut card, mut signed) = (Card::default(), None);
+        if let Some(message) = message {
+            card.orders.insert(message.cluster, message.orders);
+            signed = message.stopped;
+        }
+        let Some((id, lost)) = side.lost(sender) else {
+            return card;
+        };
+        let own = lost
+            .nodes
+            .values()
+            .find(|it| it.member.fingerprint == sender);
+        card.address = own.map(|it| it.member.address.clone()).unwrap_or_default();
+        (card.cluster, card.claims) = (Some(id), Claim::all(side.state));
+        if let Some(signed) = signed {
+            card.stopped.insert(sender);
+            let claims = signed.into_iter().filter_map(|(key, chain, level)| {
+                let ours = Claim::of(key, side.state.keys.get(&key)?, Some(chain))?;
+                let highest = Some(level);
+                Some(Claim { highest, ..ours })
+            });
+            card.claims = claims.collect();
+            return card;
+        }
+        let running = self.own_cards(side).into_iter().filter(|met| {
+            met.card.stopped.is_empty() && side.lost(met.sender).is_some_and(|(of, _)| of == id)
+        });
+        card.majority = running.map(|met| met.sender).chain([sender]).collect();
+        // A backup has removed nodes without their keys.
+        let voters = lost
+            .nodes
+            .values()
+            .filter(|it| it.member.fingerprint != Fingerprint::default());
+        if card.majority.len().saturating_mul(2) <= voters.count() {
+            card.majority.clear();
+        }
+        card
+    }
+}

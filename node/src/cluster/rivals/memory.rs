@@ -1,0 +1,220 @@
+//! Remembers the last signature of each key, and how long retired nodes were called, in `last-signed.json`.
+//!
+//! **Invariant:** this file never allows a signature. Without it, a node only has less to show.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::codec;
+use raft_store::data_dir::DataDir;
+use raft_store::hello::Hello;
+use raft_store::member::Member;
+use raft_store::state_machine::run_blocking;
+use serde::{Deserialize, Serialize};
+use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
+use tokio::time::{Instant, sleep};
+
+use super::card::{Claim, LastSigned};
+use crate::cluster::{Cluster, Inner};
+
+/// The tag of the last signatures in a hello.
+const TAG: u8 = 7;
+
+/// The maximum number of signatures in one hello. More of them take turns.
+const SHARED_MAX: usize = 16;
+
+/// How often the file is written.
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// How long a node calls the address of one that was removed, stopped or forgotten: 30 days. It counts minutes, because
+/// its clock may be wrong.
+const CALLED_MINUTES: u32 = 30 * 24 * 60;
+
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    signed: BTreeMap<(PublicKeyHash, ChainId), ((LevelRound, Kind), Noted)>,
+    called_minutes: BTreeMap<Member, u32>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+struct Noted {
+    last: LastSigned,
+    /// Rises when the key or the members change. The first signature after that must not be lost: it is the proof
+    /// against each disk from before.
+    era: u64,
+}
+
+#[derive(Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+struct File {
+    signed: Vec<Noted>,
+    called_minutes: Vec<(Member, u32)>,
+}
+
+impl Memory {
+    pub(super) fn load(data_dir: &DataDir) -> Self {
+        let file = data_dir.last_signed().map(|bytes| {
+            serde_json::from_slice(&bytes).unwrap_or_else(|_damaged| {
+                tracing::warn!(file = "last-signed.json", "ignoring a damaged file");
+                File::default()
+            })
+        });
+        let (file, mut memory): (File, _) = (file.unwrap_or_default(), Self::default());
+        memory.called_minutes.extend(file.called_minutes);
+        for noted in file.signed {
+            memory.note(noted);
+        }
+        memory
+    }
+
+    /// Keeps a signature if it is the last one. Returns whether it is the first of its era.
+    fn note(&mut self, noted: Noted) -> bool {
+        let Some(message) = noted.last.message() else {
+            return false;
+        };
+        let (name, place) = (
+            (noted.last.key, message.chain()),
+            (message.level_round(), message.kind()),
+        );
+        let before = self
+            .signed
+            .get(&name)
+            .map(|(place, noted)| (*place, noted.era));
+        if before.is_some_and(|(before, _)| before >= place) {
+            return false;
+        }
+        let is_first = before.is_none_or(|(_, era)| era != noted.era);
+        self.signed.insert(name, (place, noted));
+        is_first
+    }
+
+    /// Adds the last signatures to claims.
+    pub(super) fn add_to(&self, claims: &mut [Claim]) {
+        for claim in claims {
+            let known = claim
+                .chain
+                .and_then(|chain| self.signed.get(&(claim.key, chain)));
+            claim.last = known.map(|(_, noted)| noted.last.clone());
+        }
+    }
+
+    /// Returns whether a node that cannot return is still called.
+    pub(super) fn is_called(&mut self, node: &Member) -> bool {
+        *self.called_minutes.entry(node.clone()).or_default() < CALLED_MINUTES
+    }
+
+    fn count_minute(&mut self) {
+        for minutes in self.called_minutes.values_mut() {
+            *minutes = minutes.saturating_add(1).min(CALLED_MINUTES);
+        }
+    }
+
+    fn file(&self) -> File {
+        File {
+            signed: self
+                .signed
+                .values()
+                .map(|(_, noted)| noted.clone())
+                .collect(),
+            called_minutes: self.called_minutes.clone().into_iter().collect(),
+        }
+    }
+}
+
+impl File {
+    fn eras(&self) -> BTreeSet<(PublicKeyHash, u64)> {
+        self.signed.iter().map(|it| (it.last.key, it.era)).collect()
+    }
+}
+
+/// Writes the file once a minute, and after the first signature of an era. Runs until it is aborted.
+pub(in crate::cluster) async fn keep(inner: Arc<Inner>) {
+    let memory = &inner.rivals.memory;
+    let (mut written, mut minute) = (memory.lock().file(), Instant::now());
+    loop {
+        sleep(inner.times.hello_interval).await;
+        let is_due = minute.elapsed() >= MINUTE;
+        if is_due {
+            minute = Instant::now();
+            memory.lock().count_minute();
+        }
+        let file = memory.lock().file();
+        if file != written && (is_due || file.eras() != written.eras()) {
+            inner.store_last_signed();
+            written = file;
+        }
+    }
+}
+
+impl Inner {
+    pub(in crate::cluster) fn store_last_signed(&self) {
+        let file = self.rivals.memory.lock().file();
+        let bytes = serde_json::to_vec(&file).unwrap_or_default();
+        if file != File::default()
+            && let Err(error) = run_blocking(|| self.data_dir.store_last_signed(&bytes))
+        {
+            tracing::warn!(%error, "cannot store the last signatures");
+        }
+    }
+
+    /// Adds the signatures whose turn it is to a hello.
+    pub(super) fn add_last_signed(&self, more: &mut BTreeMap<u8, Vec<u8>>) {
+        let turn = usize::try_from((self.clock)().as_secs()).unwrap_or_default();
+        let all = &self.rivals.memory.lock().signed;
+        if let Some(first) = turn.wrapping_mul(SHARED_MAX).checked_rem(all.len()) {
+            let some = all
+                .values()
+                .cycle()
+                .skip(first)
+                .take(SHARED_MAX.min(all.len()));
+            let some: Vec<_> = some.map(|(_, noted)| noted).collect();
+            more.extend(codec::encode(&some).map(|bytes| (TAG, bytes)));
+        }
+    }
+
+    /// Takes the signatures from the hello of a trusted peer.
+    pub(in crate::cluster) fn take_last_signed(&self, hello: &Hello) {
+        let shared = hello
+            .more
+            .get(&TAG)
+            .and_then(|bytes| codec::decode::<Vec<Noted>>(bytes).ok());
+        let mut memory = self.rivals.memory.lock();
+        for noted in shared.into_iter().flatten().take(SHARED_MAX) {
+            memory.note(noted);
+        }
+    }
+}
+
+impl Cluster {
+    /// Remembers a signature that was released, to show it to other clusters.
+    pub(crate) fn note_signed(&self, last: LastSigned) {
+        let era = self.replica().and_then(|replica| {
+            let state = replica.state();
+            let nodes = u64::try_from(state.nodes.len()).ok()?;
+            state.keys.get(&last.key)?.generation.checked_add(nodes)
+        });
+        let era = era.unwrap_or_default();
+        if self.0.rivals.memory.lock().note(Noted { last, era }) {
+            self.0.rivals.news.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retired_node_is_called_for_30_days() {
+        let (mut memory, node) = (Memory::default(), Member::default());
+        let mut minutes = 0;
+        while memory.is_called(&node) && minutes < 100_000 {
+            memory.count_minute();
+            minutes += 1;
+        }
+        assert_eq!(minutes, 43_200);
+        let address = "10.0.0.2:7101".to_owned();
+        assert!(memory.is_called(&Member { address, ..node }));
+    }
+}

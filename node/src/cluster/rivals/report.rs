@@ -1,0 +1,130 @@
+//! Reports the nodes of other clusters that say they have a key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tezos::PublicKeyHash;
+use tokio::time::Instant;
+
+use super::{Met, OldNode, Verdict};
+use crate::cluster::Cluster;
+use crate::invitation::short;
+use crate::reply::Failed;
+
+/// The maximum number of rivals in a report.
+const SHOWN_MAX: usize = 8;
+
+/// A verdict is logged again only after this time without it.
+const QUIET_TIME: Duration = Duration::from_secs(600);
+
+/// A node of another cluster that says it has a key.
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Rival {
+    /// What this cluster does about it.
+    pub verdict: Verdict,
+    /// The key.
+    pub key: PublicKeyHash,
+    /// `host:port` of the node.
+    pub address: String,
+}
+
+impl Rival {
+    /// Returns whether both clusters could sign with the key now.
+    #[must_use]
+    pub fn is_dangerous(&self) -> bool {
+        self.verdict >= Verdict::Page
+    }
+}
+
+impl fmt::Display for Rival {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (at, key) = (short(&self.address), self.key);
+        match self.verdict {
+            Verdict::Stranded => write!(
+                out,
+                "the node at {at} has {key}, but its cluster has no majority. Run `quorate check` there"
+            ),
+            Verdict::Elsewhere => write!(
+                out,
+                "the cluster of the node at {at} signs with {key}. To add this machine to it, run `quorate invite` there"
+            ),
+            Verdict::Warn | Verdict::Page => write!(
+                out,
+                "the node at {at} says that it has {key} too. If both sign, you get slashed. If it is yours, switch it \
+                 off. If not, block it"
+            ),
+            Verdict::GiveWay | Verdict::Disable => write!(
+                out,
+                "the cluster of the node at {at} had {key} first, so this one gives way. To keep that cluster, run \
+                 `quorate invite` there. To keep this one, switch that one off permanently"
+            ),
+            Verdict::Wait => write!(
+                out,
+                "the node at {at} signs with {key} apart from this cluster, with an old disk. Nothing is signed here \
+                 until you switch it off"
+            ),
+            Verdict::Close => write!(
+                out,
+                "the old node at {at} has stopped, and its levels of {key} are not closed here yet; try again"
+            ),
+        }
+    }
+}
+
+impl From<Rival> for Failed {
+    fn from(rival: Rival) -> Self {
+        let reason = rival.to_string();
+        Self::LostClusterSigns { reason }
+    }
+}
+
+impl Cluster {
+    /// Returns the nodes of other clusters that say they have a key. The first one weighs most.
+    pub fn rivals(&self) -> Vec<Rival> {
+        let all: BTreeSet<Rival> = self.0.with_cards(|side, cards| {
+            let claims = cards
+                .iter()
+                .flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
+            let rivals = claims.filter_map(|(Met { sender, card }, claim)| {
+                let verdict = side.weigh(*sender, card, claim)?;
+                // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
+                let passes = verdict == Verdict::Close
+                    || verdict == Verdict::Disable && card.cluster == side.cluster;
+                let (key, address) = (claim.key, card.address.clone());
+                (!passes).then_some(Rival {
+                    verdict,
+                    key,
+                    address,
+                })
+            });
+            rivals.collect()
+        });
+        all.into_iter().rev().take(SHOWN_MAX).collect()
+    }
+
+    /// Returns the nodes of lost clusters that may still sign.
+    pub fn old_nodes(&self) -> Vec<OldNode> {
+        let running: BTreeSet<_> = self.0.with_cards(|_, cards| {
+            let running = cards.iter().filter(|met| met.card.stopped.is_empty());
+            running.map(|met| met.sender).collect()
+        });
+        let replica = self.replica();
+        replica.map_or_else(Vec::new, |replica| {
+            OldNode::with(&replica.state(), &running)
+        })
+    }
+
+    /// Logs the rival that weighs most, unless one with that verdict was `seen` lately. So a stranger cannot fill the log.
+    pub(super) fn log_rivals(&self, seen: &mut BTreeMap<Verdict, Instant>) {
+        let rivals = self.rivals();
+        let Some(rival) = rivals.first().filter(|it| it.verdict >= Verdict::Warn) else {
+            return;
+        };
+        let before = seen.insert(rival.verdict, Instant::now());
+        if before.is_none_or(|at| at.elapsed() > QUIET_TIME) {
+            tracing::error!("{rival}");
+        }
+    }
+}

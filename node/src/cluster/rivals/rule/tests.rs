@@ -1,0 +1,305 @@
+//! The table, row by row, and for all pairs of clusters.
+
+use raft_store::command::Edit;
+use raft_store::member::Member;
+use raft_store::state::{HighWatermark, WatermarkState};
+use tezos::{Curve, Digest, SecretKey};
+
+use super::*;
+
+const CHAIN: ChainId = ChainId::MAINNET;
+const OURS: u8 = 5;
+const THEIRS: u8 = 6;
+
+fn level(level: u32) -> Level {
+    Level::new(level).unwrap()
+}
+
+fn member(node: u8) -> Member {
+    Member {
+        address: format!("10.0.0.{node}:7101"),
+        fingerprint: Fingerprint([node; 32]),
+    }
+}
+
+fn attestation(at: u32, content: u8) -> Vec<u8> {
+    let head = [&[0x13], &CHAIN.as_bytes()[..], &[0; 32], &[21, 0, 0]].concat();
+    [&head, &at.to_be_bytes()[..], &[0; 4], &[content; 32]].concat()
+}
+
+/// A cluster of one node. Its id, the key of that node and the content of its messages are `number`.
+#[derive(Clone)]
+struct One<'a> {
+    number: u8,
+    secret: &'a SecretKey,
+    state: State,
+    last: Option<LastSigned>,
+}
+
+impl<'a> One<'a> {
+    fn new(number: u8, secret: &'a SecretKey, first: u32) -> Self {
+        let policy = Edit::default().of_new_key(Chains::Listed([(CHAIN, level(first))].into()));
+        let mut key = EnrolledKey::new(secret.public_key().clone(), policy, 0);
+        key.enabled = true;
+        let mut state = State::default();
+        state.keys.insert(key.public_key.hash(), key);
+        Self {
+            number,
+            secret,
+            state,
+            last: None,
+        }
+    }
+
+    fn key(&mut self) -> &mut EnrolledKey {
+        self.state.keys.values_mut().next().unwrap()
+    }
+
+    fn signed(mut self, at: u32) -> Self {
+        let bytes = attestation(at, self.number);
+        let watermark = HighWatermark {
+            level_round: LevelRound::new(level(at), Round::ZERO),
+            state: WatermarkState::Granted {
+                digest: Digest::of(&bytes),
+                signature: None,
+            },
+            raised_at_s: 0,
+        };
+        self.key()
+            .watermarks
+            .insert((CHAIN, Kind::Attestation), watermark);
+        let (key, signature) = (self.secret.public_key().hash(), self.secret.sign(&bytes));
+        self.last = Some(LastSigned {
+            key,
+            bytes,
+            signature,
+        });
+        self
+    }
+
+    /// Remembers the other cluster as lost.
+    fn recovered(mut self, has_order: bool) -> Self {
+        let node = LostNode {
+            member: member(THEIRS),
+            stopped: false,
+        };
+        let order = self.secret.sign(StopOrder::new([THEIRS; 16]).bytes());
+        let orders = has_order.then(|| (self.secret.public_key().hash(), order));
+        let lost = LostCluster {
+            nodes: [(1, node)].into(),
+            orders: Orders::from_iter(orders),
+        };
+        self.state.lost_clusters.insert([THEIRS; 16], lost);
+        self
+    }
+
+    fn side(&self) -> Side<'_> {
+        let me = member(self.number).fingerprint;
+        Side {
+            cluster: Some([self.number; 16]),
+            state: &self.state,
+            me,
+            members: [me].into(),
+            trusted: [me].into(),
+        }
+    }
+
+    fn card(&self) -> Card {
+        let (mut claims, own) = (Claim::all(&self.state), member(self.number));
+        claims[0].last.clone_from(&self.last);
+        let lost = self.state.lost_clusters.iter();
+        Card {
+            cluster: Some([self.number; 16]),
+            address: own.address.clone(),
+            majority: [own.fingerprint].into(),
+            members: [(1, own)].into(),
+            stopped: BTreeSet::new(),
+            orders: lost.map(|(id, lost)| (*id, lost.orders.clone())).collect(),
+            claims,
+        }
+    }
+
+    fn hears(&self, card: Card) -> Option<Verdict> {
+        hears(&self.side(), card)
+    }
+}
+
+fn hears(side: &Side<'_>, mut card: Card) -> Option<Verdict> {
+    side.verify(&mut card);
+    side.weigh(card.members[&1].fingerprint, &card, &card.claims[0])
+}
+
+fn secret() -> SecretKey {
+    SecretKey::generate(Curve::Ed25519).unwrap()
+}
+
+#[test]
+fn only_an_enrolled_key_orders_a_stop_r12() {
+    let (key, other) = (secret(), secret());
+    let lost = One::new(THEIRS, &key, 10);
+    let card = |key| One::new(OURS, key, 10).recovered(true).card();
+    assert!(lost.side().order(&card(&key)).is_some());
+    assert!(lost.side().order(&card(&other)).is_none());
+    assert!(One::new(7, &key, 10).side().order(&card(&key)).is_none());
+}
+
+#[test]
+fn a_handover_holds_the_key_until_it_is_recorded_r12() {
+    let key = secret();
+    let mut ours = One::new(OURS, &key, 10).recovered(true);
+    let mut card = One::new(THEIRS, &key, 1).signed(20).card();
+    let sender = member(THEIRS).fingerprint;
+    assert_eq!(ours.side().handover(sender, &card), None, "it still runs");
+    card.stopped.insert(sender);
+    card.members.insert(2, member(7));
+    assert_eq!(
+        ours.side().handover(member(7).fingerprint, &card),
+        None,
+        "a stranger"
+    );
+    assert_eq!(ours.hears(card.clone()), Some(Verdict::Close));
+
+    let action = raft_store::command::Action::Command(ours.side().handover(sender, &card).unwrap());
+    ours.state.format = 2;
+    raft_store::rules::apply(
+        &mut ours.state,
+        &raft_store::command::Proposal { at_s: 0, action },
+    );
+    assert_eq!(ours.key().highest(CHAIN).unwrap().level, level(20));
+    let missing: Vec<_> = ours.state.lost_clusters[&[THEIRS; 16]].missing().collect();
+    assert_eq!(missing, [(2, &member(7))]);
+    assert_eq!(ours.side().handover(sender, &card), None);
+    assert_eq!(ours.hears(card), None);
+}
+
+#[test]
+fn only_a_newer_valid_signature_disables_a_key_r12() {
+    let (key, other) = (secret(), secret());
+    let ours = One::new(OURS, &key, 10).signed(20);
+    let signed = |at| One::new(THEIRS, &key, 1).signed(at).card();
+    for at in [20, 21] {
+        assert_eq!(ours.hears(signed(at)), Some(Verdict::Disable));
+    }
+    assert_eq!(ours.hears(signed(19)), Some(Verdict::Page));
+    assert_eq!(
+        One::new(OURS, &key, 10).hears(signed(9)),
+        Some(Verdict::GiveWay)
+    );
+
+    let (mut replayed, mut forged) = (signed(21), signed(21));
+    replayed.claims[0].last.clone_from(&ours.last);
+    forged.claims[0].last.as_mut().unwrap().signature = other.sign(&attestation(21, THEIRS));
+    assert_eq!(ours.hears(replayed), Some(Verdict::Page));
+    assert_eq!(ours.hears(forged), Some(Verdict::Page));
+
+    assert_eq!(
+        ours.clone().recovered(true).hears(signed(21)),
+        Some(Verdict::Wait),
+        "it will stop"
+    );
+    assert_eq!(
+        ours.recovered(false).hears(signed(21)),
+        Some(Verdict::Disable)
+    );
+}
+
+#[test]
+fn an_old_signature_of_an_unused_chain_disables_nothing() {
+    let key = secret();
+    let mut ours = One::new(OURS, &key, 10).signed(20);
+    let (_, watermark) = ours.key().watermarks.pop_first().unwrap();
+    ours.key().policy.chains = Chains::Any {
+        first_level: Level::ZERO,
+    };
+    let card = One::new(THEIRS, &key, 1).signed(5).card();
+    assert_eq!(ours.hears(card.clone()), Some(Verdict::Disable));
+    ours.key()
+        .watermarks
+        .insert((ChainId([1; 4]), Kind::Attestation), watermark);
+    assert_eq!(ours.hears(card), Some(Verdict::GiveWay));
+}
+
+#[test]
+fn a_claim_needs_an_enabled_key_and_a_majority() {
+    let key = secret();
+    let (mut ours, mut theirs) = (One::new(OURS, &key, 10), One::new(THEIRS, &key, 1));
+    let alone = Card {
+        majority: BTreeSet::new(),
+        ..theirs.card()
+    };
+    let with_us = Card {
+        majority: [OURS, THEIRS].map(|it| member(it).fingerprint).into(),
+        ..theirs.card()
+    };
+    assert_eq!(ours.hears(alone.clone()), Some(Verdict::Warn));
+    assert_eq!(ours.hears(with_us), Some(Verdict::Warn));
+    ours.key().enabled = false;
+    assert_eq!(ours.hears(theirs.card()), Some(Verdict::Elsewhere));
+    assert_eq!(ours.hears(alone), Some(Verdict::Stranded));
+    theirs.key().enabled = false;
+    assert_eq!(One::new(OURS, &key, 10).hears(theirs.card()), None);
+}
+
+#[test]
+fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
+    let key = secret();
+    let ours = One::new(OURS, &key, 10).signed(20);
+    let (mut side, sender) = (ours.side(), member(THEIRS).fingerprint);
+    side.members.insert(sender);
+    let mut card = Card {
+        cluster: side.cluster,
+        ..One::new(THEIRS, &key, 10).card()
+    };
+    assert_eq!(hears(&side, card.clone()), Some(Verdict::Wait));
+    side.trusted.insert(sender);
+    assert_eq!(hears(&side, card.clone()), None);
+    side.trusted.remove(&sender);
+    card.members.insert(2, member(OURS));
+    assert_eq!(hears(&side, card), None);
+}
+
+/// Two clusters that have not signed the same level.
+#[test]
+fn of_two_clusters_at_most_one_goes_on_signing_r12() {
+    let key = secret();
+    let all = |number| {
+        let pasts = [1, 3, 5]
+            .into_iter()
+            .flat_map(|first| (0..5).map(move |at| (first, at)));
+        let ones = pasts.map(|(first, at)| match One::new(number, &key, first) {
+            one if at >= first => one.signed(at),
+            one => one,
+        });
+        ones.collect::<Vec<_>>()
+    };
+    for (one, other) in all(OURS)
+        .iter()
+        .flat_map(|one| all(THEIRS).into_iter().map(move |other| (one, other)))
+    {
+        let verdicts = [one.hears(other.card()), other.hears(one.card())];
+        let signs = verdicts
+            .iter()
+            .filter(|it| **it <= Some(Verdict::Page))
+            .count();
+        let highest = [one, &other].map(|it| it.card().claims[0].highest);
+        let is_same = highest[0].is_some() && highest[0] == highest[1];
+        assert_eq!(
+            signs,
+            usize::from(!is_same),
+            "{verdicts:?} after {highest:?}"
+        );
+    }
+}
+
+#[test]
+fn a_card_with_foreign_text_is_not_valid() {
+    let key = secret();
+    let card = One::new(OURS, &key, 10).card();
+    assert!(card.is_valid());
+    for address in ["", "a\nb:1", "$(x):1", "\u{1b}[2J:1", "`x`:1"] {
+        let (mut own, mut of_member) = (card.clone(), card.clone());
+        own.address = address.to_owned();
+        of_member.members.get_mut(&1).unwrap().address = address.to_owned();
+        assert!(!own.is_valid() && !of_member.is_valid(), "{address:?}");
+    }
+}

@@ -1,0 +1,104 @@
+//! Stops this node permanently, because another cluster has recovered its keys.
+//!
+//! **Invariant:** a node first stops, and then reads what it has signed. A majority has stored each signature, so
+//! the reports of any majority cover them all.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use raft_store::data_dir::CREATE_AGAIN;
+use raft_store::identity::ClusterState;
+use raft_store::lost_cluster::Orders;
+use raft_store::member::Fingerprint;
+use raft_store::mutant::{self, Mutant};
+use tokio::time::{sleep, timeout};
+
+use super::MEETING_TIME;
+use super::card::{Card, Claim};
+use crate::cluster::member::RaftNode;
+use crate::cluster::{Cluster, Inner};
+use crate::exit::{Exit, ExitError};
+
+impl Cluster {
+    /// Returns whether this node can never sign again, although its process still runs.
+    pub fn has_retired(&self) -> bool {
+        let identity = self.0.data_dir.identity();
+        self.0.is_stopping()
+            || matches!(
+                identity.cluster(),
+                ClusterState::Removed | ClusterState::Outdated
+            )
+    }
+}
+
+impl Inner {
+    /// Returns whether this node has an order to stop. It then refuses all requests of its peers.
+    pub(in crate::cluster) fn is_stopping(&self) -> bool {
+        self.rivals.order.get().is_some() && !mutant::active(Mutant::ReportsBeforeStop)
+    }
+
+    pub(super) fn begin_to_stop(self: &Arc<Self>, order: Orders) {
+        if let Some(raft_node) = self.raft_node.get()
+            && self.rivals.order.set(order.clone()).is_ok()
+        {
+            // In a task, because the sender of the order may hang up.
+            self.spawn(Arc::clone(self).obey(Arc::clone(raft_node), order));
+        }
+    }
+
+    async fn obey(self: Arc<Self>, raft_node: Arc<RaftNode>, order: Orders) {
+        tracing::error!("another cluster has recovered the keys of this one, so this node stops");
+        self.retire(ClusterState::Removed);
+        if self.is_stopping() {
+            drop(
+                self.appending
+                    .acquire()
+                    .await
+                    .map(tokio::sync::SemaphorePermit::forget),
+            );
+            raft_node.raft.shutdown().await.ok();
+        }
+        let mut card = Card {
+            orders: [(raft_node.binding.cluster_id, order)].into(),
+            ..self.bare_card()
+        };
+        // On a full disk, for example, it may start again. It then gets the order again.
+        if let Ok((state, _)) = raft_node.reader.with_whole_log(&raft_node.log)
+            && self.data_dir.cluster() == ClusterState::Removed
+        {
+            card.stopped.insert(self.data_dir.fingerprint());
+            if !mutant::active(Mutant::HandoverEmpty) {
+                card.claims = Claim::all(&state);
+                self.rivals.memory.lock().add_to(&mut card.claims);
+            }
+        }
+        let members = card
+            .members
+            .values()
+            .filter(|it| it.address != self.address);
+        let members = members.filter(|_| !mutant::active(Mutant::OrderNotPassedOn));
+        let calls = members.map(|member| Arc::clone(&self).keep_calling(member.address.clone()));
+        let calls = join_all(calls);
+        self.rivals.last_card.send_replace(Some(card));
+        // Its members get the order, and the new cluster gets their reports.
+        drop(tokio::join!(
+            timeout(MEETING_TIME, calls),
+            sleep(MEETING_TIME)
+        ));
+        let what = format!(
+            "another cluster has recovered the keys of this one, and signs with them; leave this node \
+             stopped, or {CREATE_AGAIN}"
+        );
+        self.stop(ExitError::new(Exit::Identity, what));
+    }
+
+    /// Adds the report of a member to that of this node. The new cluster may not reach that member.
+    pub(super) async fn hear_when_stopped(&self, sender: Fingerprint, card: &Card) {
+        let own = self.card().await;
+        let is_member = own.members.values().any(|it| it.fingerprint == sender);
+        if is_member && !own.stopped.is_empty() && !card.stopped.is_empty() {
+            let add = |own: &mut Option<Card>| own.iter_mut().for_each(|own| own.add_stopped(card));
+            self.rivals.last_card.send_modify(add);
+        }
+    }
+}
