@@ -2,7 +2,7 @@
 //!
 //! A new cluster knows no keys, so it signs nothing. Each key is enrolled with a first level above
 //! everything that the old cluster may have signed: the highest level in the backups, on the disks
-//! that survived, and of the chain, plus a margin.
+//! that survived, and of the chain, plus a margin. That highest level is closed, so only the margin is a setting.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use hex::FromHex as _;
 use node::admin::{ExportedKey, WatermarkExport};
 use node::exit::{Exit, ExitError};
 use raft_store::audit::Auditor;
-use raft_store::command::Enrollment;
+use raft_store::command::{Enrollment, IMPORTS_MAX, ImportedWatermark};
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::lost_cluster::{LostCluster, LostNode};
@@ -19,6 +19,8 @@ use raft_store::mutant::{self, Mutant};
 use raft_store::state::{Chains, Policy};
 use raft_store::state_machine::StateMachine;
 use tezos::{ChainId, Level, PublicKeyHash};
+
+use crate::migrate;
 
 /// What is known of the old cluster.
 #[derive(Debug)]
@@ -37,6 +39,8 @@ pub struct OldCluster {
     pub(crate) keys: BTreeMap<PublicKeyHash, ExportedKey>,
     /// The highest level that each key may have signed on each chain.
     highest: BTreeMap<(PublicKeyHash, ChainId), Level>,
+    /// The same without the first levels, which are only settings.
+    signed: BTreeMap<(PublicKeyHash, ChainId), Level>,
 }
 
 /// The default of [`FirstLevels::margin`].
@@ -114,6 +118,7 @@ impl OldCluster {
             disks: disks.map(|one| one.node).collect(),
             keys: BTreeMap::new(),
             highest: BTreeMap::new(),
+            signed: BTreeMap::new(),
         };
         // The disk of a removed node does not count.
         old.disks.retain(|id| old.voters.contains_key(id));
@@ -130,6 +135,10 @@ impl OldCluster {
         let mut levels: Vec<_> = watermarks
             .map(|watermark| (watermark.chain, watermark.level))
             .collect();
+        for (chain, level) in &levels {
+            let signed = self.signed.entry((hash, *chain)).or_insert(*level);
+            *signed = (*level).max(*signed);
+        }
         if let Chains::Listed(listed) = &key.enrolled.policy.chains {
             levels.extend(listed.iter().map(|(chain, level)| (*chain, *level)));
         }
@@ -138,6 +147,12 @@ impl OldCluster {
             *highest = level.max(*highest);
         }
         self.keys.insert(hash, key);
+    }
+
+    /// Returns the keys that were enabled.
+    pub(crate) fn enabled(&self) -> Vec<PublicKeyHash> {
+        let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
+        enabled.map(|(hash, _)| *hash).collect()
     }
 
     /// Returns the highest level that a key may have signed on each chain.
@@ -181,57 +196,67 @@ impl OldCluster {
                     Chains::Listed(levels.collect::<Result<_, ExitError>>()?)
                 }
             };
+            let closed = self.closed(*hash, &chains, &first.heads).take(IMPORTS_MAX);
+            let imports = closed.map(|(chain, level)| ImportedWatermark {
+                chain,
+                kind: None,
+                level,
+                round: None,
+            });
             Ok(Enrollment {
+                imports: imports.collect(),
                 generation: 0,
                 public_key: key.public_key.clone(),
                 policy: Policy {
                     chains,
                     ..key.enrolled.policy.clone()
                 },
-                imports: Vec::new(),
             })
         });
         enrollments.collect()
     }
 
-    /// Checks that a key which is enrolled already does not sign up to the highest level in the
-    /// exports.
-    ///
-    /// # Errors
-    /// Returns an error that names the level.
-    pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<(), ExitError> {
-        let mut levels = self.levels(key);
-        let is_too_low = |(chain, level): &(ChainId, Level)| {
-            let first = chains.first_level(*chain);
-            first.is_some_and(|first| first <= *level)
-        };
-        match levels.find(is_too_low) {
-            None => Ok(()),
-            Some((chain, level)) => Err(ExitError::failed(format!(
-                "{key} is enrolled already, and may sign again what the old cluster has signed on \
-                 {chain}, up to level {level}; run `quorate key disable {key}`, then this command again"
-            ))),
-        }
+    /// Returns the levels up to which the old cluster may have signed with a key that now has these chains. A head counts
+    /// only below the first level, because the key may be signing here.
+    pub(crate) fn closed(
+        &self,
+        key: PublicKeyHash,
+        chains: &Chains,
+        heads: &BTreeMap<ChainId, Level>,
+    ) -> impl Iterator<Item = (ChainId, Level)> + use<> {
+        let signed = self.signed.iter().filter(|((of, _), _)| *of == key);
+        let signed = signed.map(|((_, chain), level)| (*chain, *level));
+        let heads = heads.iter().filter_map(|(chain, head)| {
+            let below = chains.first_level(*chain)?.get().checked_sub(1)?;
+            Some((*chain, Level::new(below)?.min(*head)))
+        });
+        let mut all = migrate::highest(signed.chain(heads));
+        all.retain(|chain, _| {
+            chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed)
+        });
+        all.into_iter()
     }
 }
 
 fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>, ExitError> {
     let own = backup.voters.iter();
-    let own = own.map(|(id, member)| (&backup.cluster_id, *id, member.clone()));
-    let earlier = backup.old_nodes.iter().map(|node| {
-        let (address, fingerprint) = (node.address.clone(), node.fingerprint);
-        let member = Member {
-            address,
-            fingerprint,
-        };
-        (&node.cluster_id, node.id, member)
+    let own = own.map(|(id, member)| (&backup.cluster_id, *id, member.clone(), false));
+    let earlier = [(&backup.old_nodes, false), (&backup.stopped_nodes, true)].into_iter();
+    let earlier = earlier.flat_map(|(nodes, stopped)| {
+        nodes.iter().map(move |node| {
+            let (address, fingerprint) = (node.address.clone(), node.fingerprint);
+            let member = Member {
+                address,
+                fingerprint,
+            };
+            (&node.cluster_id, node.id, member, stopped)
+        })
     });
     let mut lost = BTreeMap::<_, LostCluster>::new();
-    for (cluster, id, member) in own.chain(earlier) {
+    for (cluster, id, member, stopped) in own.chain(earlier) {
         let cluster = <[u8; 16]>::from_hex(cluster).map_err(|_invalid| {
             ExitError::failed(format!("{cluster:?} in the backup is no id of a cluster"))
         })?;
-        let stopped = false;
         let nodes = &mut lost.entry(cluster).or_default().nodes;
         nodes.insert(id, LostNode { member, stopped });
     }

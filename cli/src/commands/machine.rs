@@ -131,6 +131,18 @@ impl Machine {
         Ok(old.exists().then_some(old))
     }
 
+    /// Makes the node a cluster of one, unless it is in a cluster. It then takes the requests of a baker, so this comes
+    /// after the last check.
+    pub(super) async fn found_cluster(&self) -> Result<(), ExitError> {
+        let status = self.node()?.status().await?;
+        if status.me.is_none() {
+            run(self
+                .quorate("cluster bootstrap --single")
+                .arg(status.member))?;
+        }
+        Ok(())
+    }
+
     /// Starts the node, unless it runs. The error is the one that it ended with.
     pub(super) async fn start(&self) -> Result<(), ExitError> {
         let node = self.node()?;

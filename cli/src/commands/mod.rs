@@ -28,6 +28,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use node::admin::AdminClient;
 use node::audit::AuditFile;
+use node::config::CONFIG;
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::http_server::tls::Certificate;
@@ -37,9 +38,6 @@ use node::{input, keys, run};
 use self::guided::{invite, join, setup};
 use self::machine::Machine;
 use crate::dev;
-
-/// The configuration of the service.
-const CONFIG: &str = "/etc/quorate/node.toml";
 
 /// Remote signer for Tezos bakers that runs on three nodes
 #[derive(Debug, Parser)]

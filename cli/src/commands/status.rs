@@ -74,6 +74,7 @@ fn print_node(status: &Status) {
             true => {
                 "next: `quorate cluster replace` or `add` with this line, on a node of the cluster"
             }
+            false if !status.rivals.is_empty() => "next: see the warning",
             false => "next: `quorate cluster bootstrap` with the member lines of all nodes",
         };
         output::line(&format!(

@@ -166,22 +166,8 @@ impl Export {
 }
 
 fn write_json(export: &WatermarkExport, dir: &Path, keep: Option<usize>) -> Result<(), ExitError> {
-    // The names of later backups sort later.
-    let source = if export.from_disk { "disk" } else { "node" };
-    let (cluster, node) = (&export.cluster_id, export.node);
-    let prefix = format!("watermarks-{cluster:.8}-{source}{node}-");
-    let file = dir.join(format!("{prefix}{:012}.json", export.applied));
-    let mut text = serde_json::to_vec_pretty(export)
-        .map_err(|error| ExitError::failed(format!("cannot write JSON: {error}")))?;
-    text.push(b'\n');
     disk::create_dir(dir).map_err(ExitError::io)?;
-    disk::write_atomically(&file, &[&text]).map_err(ExitError::io)?;
-    // Scripts for the first builds copy these, and must not copy an old backup.
-    for name in ["marks.json", "watermarks.json"] {
-        if dir.join(name).exists() {
-            disk::write_atomically(&dir.join(name), &[&text]).map_err(ExitError::io)?;
-        }
-    }
+    let file = export.write_into(dir).map_err(ExitError::io)?;
     output::line(&format!(
         "wrote the policies and high watermarks of {} keys to {}",
         export.keys.len(),
@@ -193,7 +179,7 @@ fn write_json(export: &WatermarkExport, dir: &Path, keep: Option<usize>) -> Resu
     let mut backups = listed(dir).map_err(ExitError::io)?;
     backups.retain(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with(&prefix) && name.ends_with(".json")
+        name.starts_with(&export.prefix()) && name.ends_with(".json")
     });
     // The new one always stays.
     let old = backups.len().saturating_sub(keep.max(1));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use node::admin::{AdminClient, ExportedKey, Outlook, Status, duration};
+use node::cluster::Verdict;
 use node::config::Config;
 use node::exit::ExitError;
 use node::invitation::firewall;
@@ -27,14 +28,17 @@ pub(super) async fn look(
     status: &Status,
 ) -> Result<(), ExitError> {
     let (config, node) = (machine.config()?, machine.node()?);
-    let outside = status.me.is_none().then(|| match status.joining {
-        true => "This node waits to be added. On the machine that has invited it, run:\n  quorate invite".to_owned(),
-        false => "This node is in no cluster. If it is your first, run:\n  quorate setup".to_owned(),
-    });
-    findings.add("this node is in a cluster", Cost::RewardsNow, outside);
+    findings.add(
+        "this node is in a cluster",
+        Cost::RewardsNow,
+        outside(status),
+    );
     if status.me.is_none() {
         return Ok(());
     }
+    let mut rivals = status.rival_warnings();
+    rivals.retain(|text| !status.signing.reason.contains(text));
+    findings.add("no other cluster has shown your keys", Cost::Stake, rivals);
     let all = node.watermarks().await?.keys;
     let enabled: Vec<_> = all.iter().filter(|key| key.enrolled.enabled).collect();
     let hashes: Vec<_> = enabled.iter().map(|key| key.public_key_hash).collect();
@@ -42,7 +46,7 @@ pub(super) async fn look(
         let compared = async {
             let (id, _) = chain.head().await?;
             if let Some(baker) = config.baker {
-                bakers_keys(findings, (chain, id), baker, &all).await?;
+                bakers_keys(findings, (chain, id), baker, (&all, status)).await?;
             }
             other_signers(findings, (chain, id), &node, &hashes).await
         };
@@ -93,6 +97,15 @@ pub(super) async fn look(
     );
     backups(findings, machine, status);
     Ok(())
+}
+
+/// Says what to do if the node is in no cluster.
+fn outside(status: &Status) -> Option<String> {
+    status.me.is_none().then(|| match (status.joining, status.rivals.first()) {
+        (true, _) => "This node waits to be added. On the machine that has invited it, run:\n  quorate invite".to_owned(),
+        (false, Some(rival)) => format!("This node is in no cluster, and {rival}."),
+        (false, None) => "This node is in no cluster. If it is your first, run:\n  quorate setup".to_owned(),
+    })
 }
 
 fn backups(findings: &mut Findings, machine: &Machine, status: &Status) {
@@ -154,8 +167,9 @@ fn signing(findings: &mut Findings, status: &Status, keys: &[&ExportedKey]) {
 
 /// If this node `watches` the chain, the leader should too.
 fn nodes(findings: &mut Findings, status: &Status, watches: bool) {
+    let rivals = status.rival_warnings();
     let old: Vec<_> = status.old_nodes.iter().map(|node| node.warning()).collect();
-    let single = (status.nodes.len() == 1).then(|| format!("If {} fails, your baker gets no signature. For two more machines, run:\n  quorate invite", status.own_name()));
+    let single = (status.nodes.len() == 1 && rivals.is_empty()).then(|| format!("If {} fails, your baker gets no signature. For two more machines, run:\n  quorate invite", status.own_name()));
     let next = if status.may_fail.is_some() {
         "invite"
     } else {
@@ -190,8 +204,11 @@ fn nodes(findings: &mut Findings, status: &Status, watches: bool) {
         "no leader, so",
     ];
     let others = status.warnings.iter().cloned().chain(status.advice());
-    let others =
-        others.filter(|text| !old.contains(text) && !said.iter().any(|words| text.contains(words)));
+    let others = others.filter(|text| {
+        !old.contains(text)
+            && !rivals.contains(text)
+            && !said.iter().any(|words| text.contains(words))
+    });
     let others = others.map(|text| match text.split_once("; there, run `") {
         Some((problem, commands)) => format!(
             "{problem}. There, run:\n  {}",
@@ -237,16 +254,19 @@ async fn bakers_keys(
     findings: &mut Findings,
     (chain, id): (&OctezNode, ChainId),
     baker: PublicKeyHash,
-    enrolled: &[ExportedKey],
+    (enrolled, status): (&[ExportedKey], &Status),
 ) -> Result<(), ExitError> {
     let (mut now, mut later) = (Vec::new(), Vec::new());
     for key in chain.keys_of(baker).await? {
         let hash = key.hash;
+        let mut rivals = status.rivals.iter();
+        let rival = rivals.find(|it| it.key == hash && it.verdict <= Verdict::Elsewhere);
         let next = match enrolled
             .iter()
             .find(|key| key.public_key_hash == hash)
             .map(|key| &key.enrolled)
         {
+            _ if let Some(rival) = rival => format!("is not enabled here: {rival}."),
             None => "is not enrolled. Run here:\n  quorate key add".to_owned(),
             Some(policy) if !policy.enabled => {
                 format!("is disabled. If no other signer has it, run:\n  quorate key enable {hash}")

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use futures_util::future::join_all;
 use node::admin::{AdminClient, EXPORT_FORMAT, Status, WatermarkExport, duration};
+use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use node::peers::tls_transport;
 use raft_store::command::{Enrollment, OperatorCommand};
 use raft_store::member::Member;
 use raft_store::replica::system_clock;
@@ -49,13 +50,14 @@ impl Args {
     }
 
     async fn recover(self, node: AdminClient, old: OldCluster) -> Result<(), ExitError> {
-        check_new(&node.status().await?, &old)?;
-        check_off(&old).await?;
+        let status = node.status().await?;
+        check_new(&status, &old)?;
+        check_off(&old, &status).await?;
         for key in old.keys.values().filter(|key| !key.enrolled.enabled) {
             let hash = key.public_key_hash;
             output::note(&format!("{hash} was disabled, and is not enrolled"));
         }
-        for enrollment in self.enrollments(&old).await? {
+        for enrollment in old.enrollments(self.first_levels().await?)? {
             output::line(&describe(&enrollment));
         }
         output::line(&format!(
@@ -73,22 +75,31 @@ impl Args {
             nodes.join(", ")
         );
         output::confirm(&question, self.yes)?;
-        // First, so that the nodes look for the old ones before they sign.
+        // Again, because the old nodes may have signed until now.
+        let (first, reports) = (self.first_levels().await?, node.keys().await?);
+        let enrollments = old.enrollments(first.clone())?;
+        let known = reports
+            .keys
+            .iter()
+            .filter(|key| old.keys.contains_key(&key.public_key_hash));
+        let known = known.filter_map(|key| Some((key.public_key_hash, key.enrolled.as_ref()?)));
+        let signed = known.flat_map(|(hash, key)| {
+            let closed = old.closed(hash, &key.policy.chains, &first.heads);
+            closed.map(move |(chain, level)| (hash, chain, level))
+        });
+        let mut signed: Vec<_> = signed.collect();
+        // First, so that the nodes look for the old ones before they sign. It is permanent, so no check comes after it.
         for (id, add) in old.lost.clone() {
-            let add = Box::new(add);
-            let signed = Vec::new(); // the first levels leave them out
+            let (add, signed) = (Box::new(add), std::mem::take(&mut signed));
             let command = OperatorCommand::LostCluster { id, add, signed };
             node.propose(command).await?;
         }
-        // The old nodes may have signed until now.
-        let reports = node.keys().await?;
-        for mut enrollment in self.enrollments(&old).await? {
+        for mut enrollment in enrollments {
             let hash = enrollment.public_key.hash();
             if let Some(enrolled) = reports.enrolled(hash) {
                 if enrolled.enabled {
-                    old.check_above(hash, &enrolled.policy.chains)?;
                     output::line(&format!(
-                        "{hash} is already enrolled, and keeps its first level"
+                        "{hash} is already enrolled, and keeps its first level; the levels of the old cluster are closed"
                     ));
                     continue;
                 }
@@ -103,7 +114,7 @@ impl Args {
         Ok(())
     }
 
-    async fn enrollments(&self, old: &OldCluster) -> Result<Vec<Enrollment>, ExitError> {
+    async fn first_levels(&self) -> Result<FirstLevels, ExitError> {
         let mut heads = Vec::new();
         for node in &self.head {
             // The text names the option of `quorate key enroll`.
@@ -113,7 +124,7 @@ impl Args {
             });
             heads.push(head?);
         }
-        old.enrollments(FirstLevels {
+        Ok(FirstLevels {
             // Of two octez-nodes, one may be behind.
             heads: migrate::highest(heads),
             given: self.first_level.clone(),
@@ -124,6 +135,11 @@ impl Args {
 
 /// Reads backups.
 pub(in crate::commands) fn read(files: &[PathBuf]) -> Result<OldCluster, ExitError> {
+    OldCluster::new(read_each(files)?)
+}
+
+/// Reads backups, without combining them.
+pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkExport>, ExitError> {
     let exports = files.iter().map(|file| {
         let failed = |what: String| ExitError::failed(format!("{}: {what}", file.display()));
         let SignerFile { name, text, .. } = SignerFile::read(file).map_err(ExitError::failed)?;
@@ -147,15 +163,20 @@ pub(in crate::commands) fn read(files: &[PathBuf]) -> Result<OldCluster, ExitErr
         }
         Ok(export)
     });
-    OldCluster::new(exports.collect::<Result<_, _>>()?)
+    exports.collect()
 }
 
 /// Checks that a node is in a new cluster.
-fn check_new(status: &Status, old: &OldCluster) -> Result<(), ExitError> {
+pub(in crate::commands) fn check_new(status: &Status, old: &OldCluster) -> Result<(), ExitError> {
+    let is_lost = |id: &String| old.lost.keys().any(|lost| hex::encode(lost) == *id);
     match &status.cluster_id {
         Some(id) if *id == old.id => Err(ExitError::failed(
             "this node is still in the cluster of the backup; start its other nodes, or create a new \
              cluster with new data directories",
+        )),
+        Some(id) if is_lost(id) => Err(ExitError::failed(
+            "the backup is of a cluster that has replaced this one, so nothing was changed. Switch off the nodes of \
+             this cluster: they do not know what that one has signed. Then start that one, or give its backup to a new cluster",
         )),
         Some(_) => Ok(()),
         None => Err(ExitError::failed(
@@ -164,8 +185,12 @@ fn check_new(status: &Status, old: &OldCluster) -> Result<(), ExitError> {
     }
 }
 
-/// Checks that no majority of the disks survived, and that no old node responds.
-async fn check_off(old: &OldCluster) -> Result<(), ExitError> {
+/// Checks that no majority of the disks survived, and that no node at an old address has the keys. The node with this
+/// status and its cluster do not count.
+pub(in crate::commands) async fn check_off(
+    old: &OldCluster,
+    status: &Status,
+) -> Result<(), ExitError> {
     let (disks, all) = (old.disks.len(), old.voters.len());
     if disks.saturating_mul(2) > all {
         return Err(ExitError::failed(format!(
@@ -173,13 +198,35 @@ async fn check_off(old: &OldCluster) -> Result<(), ExitError> {
              replace the others with `quorate cluster replace`"
         )));
     }
-    for (id, node) in &old.voters {
-        if tls_transport::key_at(&node.address).await == Some(node.fingerprint) {
-            return Err(ExitError::failed(format!(
-                "{} of the old cluster is running; switch it off permanently, then try again",
-                name(*id, node)
-            )));
+    let nodes = old.lost.values().flat_map(|lost| &lost.nodes);
+    let found =
+        nodes.map(async |(id, node)| (*id, &node.member, card_at(&node.member.address).await));
+    for (id, node, found) in join_all(found).await {
+        let Some((key, card)) = found else {
+            continue;
+        };
+        let card = card.unwrap_or_default();
+        let is_ours = card.cluster.is_some() && card.cluster.map(hex::encode) == status.cluster_id;
+        if is_ours || !card.stopped.is_empty() {
+            continue;
         }
+        let mut claims = card.claims.iter();
+        let claim = claims.find(|claim| claim.enabled && old.keys.contains_key(&claim.key));
+        let what = match claim {
+            _ if old.voters.values().any(|voter| voter.fingerprint == key) => {
+                format!("{} of the old cluster is running", name(id, node))
+            }
+            Some(claim) => format!(
+                "the node at {} is in another cluster that has {}",
+                node.address, claim.key
+            ),
+            None => continue,
+        };
+        let next = match card.majority.is_empty() {
+            true => "switch it off permanently, then try again",
+            false => "that cluster works, so run `quorate invite` there to add this machine",
+        };
+        return Err(ExitError::failed(format!("{what}; {next}")));
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use node::admin::Status;
 use node::exit::ExitError;
 use node::invitation::short;
 use node::octez_node::OctezNode;
@@ -21,6 +22,9 @@ use crate::commands::key::enroll::MARGIN;
 use crate::commands::machine::{Machine, run};
 use crate::commands::output::note;
 use crate::commands::wallets::Wallet;
+
+/// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
+const LISTENING: Duration = Duration::from_secs(2);
 
 const IS_OFF: &str = "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";
 
@@ -47,11 +51,17 @@ pub(in crate::commands) struct Add {
 impl Add {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         let reports = machine.node()?.keys().await?;
+        if machine.node()?.status().await?.me.is_none() {
+            return Err(ExitError::failed(
+                "this node is in no cluster. `quorate check` says what to do.",
+            ));
+        }
         let chain = self.chain(machine).await?;
         let mut baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
         baker
             .keys
             .retain(|key| reports.enrolled(key.hash).is_none());
+        self.check_rivals(machine, &baker.hashes()).await?;
         self.secrets.store(machine, &mut baker).await?;
         if baker.keys.is_empty() {
             note("There is no key to add. `quorate key list` shows the enrolled ones.");
@@ -76,6 +86,33 @@ impl Add {
             (None, Some(node)) => Ok(node),
             (given, _) => baker::chain(baker::find_chain(given).await?).await,
         }
+    }
+
+    /// Refuses if another cluster says that it has one of these keys. A stranger could say that too, so a person may
+    /// overrule it.
+    pub(super) async fn check_rivals(
+        &self,
+        machine: &Machine,
+        keys: &[PublicKeyHash],
+    ) -> Result<(), ExitError> {
+        let find = |status: &Status| {
+            status
+                .rivals
+                .iter()
+                .find(|it| keys.contains(&it.key))
+                .cloned()
+        };
+        let has_heard = |status: &Status| status.me.is_some() || find(status).is_some();
+        let Some(rival) = find(&machine.status_when(LISTENING, has_heard).await?) else {
+            return Ok(());
+        };
+        let refused = format!("no key was enrolled, because {rival}.");
+        if self.yes || talk::is_script() {
+            return Err(ExitError::failed(refused));
+        }
+        note(&format!("\nWARNING: {rival}."));
+        let question = "Two clusters with one key get you slashed. Is that node NOT yours?";
+        talk::require(question, false, &refused).await
     }
 
     /// Returns whether the chain and the operator both say that no other signer uses the keys.
@@ -135,6 +172,7 @@ impl Add {
         }
         let (id, head) = chain.head().await?;
         let first = head.get().saturating_add(MARGIN);
+        machine.found_cluster().await?;
         let mut keys = baker.keys.clone();
         keys.sort_by_key(|key| key.role != KeyRole::Companion);
         for key in keys {

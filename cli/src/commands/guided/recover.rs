@@ -1,10 +1,10 @@
 //! The part of `quorate setup` that continues after most nodes are lost.
 //!
-//! The disk of the last node is exported before it is put aside. While that export is in its directory, the recovery
-//! is not complete.
+//! The disk of the last node is exported before it is put aside. While that export or a given backup is in its
+//! directory, the recovery is not complete, and `setup` continues it.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use node::admin::Status;
 use node::exit::ExitError;
@@ -15,10 +15,15 @@ use raft_store::disk;
 use super::baker::other_signer;
 use super::keys::{self, Add};
 use super::talk::{self, and};
+use crate::commands::cluster::recover::{check_off, read_each};
 use crate::commands::machine::{Machine, run};
 use crate::commands::output::note;
+use crate::recovery::OldCluster;
 
 const DIR: &str = "recovering";
+
+/// The beginning of the name of a backup in that directory.
+const GIVEN: &str = "given-";
 
 const UNCHANGED: &str = "nothing was changed.";
 
@@ -27,6 +32,7 @@ pub(super) async fn leave(
     machine: &Machine,
     add: &Add,
     status: &Status,
+    backups: &[PathBuf],
 ) -> Result<OctezNode, ExitError> {
     let silent = status.nodes.iter().filter(|node| node.role == "unknown");
     note(&format!(
@@ -38,7 +44,12 @@ pub(super) async fn leave(
             "only a person can say that they are lost. Run `quorate setup` in a terminal, without --yes.",
         ));
     }
-    let (chain, (keys, _)) = (add.chain(machine).await?, keys::enabled(machine).await?);
+    let (chain, own) = (
+        add.chain(machine).await?,
+        machine.node()?.watermarks().await?,
+    );
+    let old = OldCluster::new([read_each(backups)?, vec![own]].concat())?;
+    let keys = old.enabled();
     let reports = machine.node()?.keys().await?;
     check_not_shared(keys.iter().copied().find(|key| reports.is_shared(*key)))?;
     let check_lost = async || {
@@ -54,9 +65,11 @@ pub(super) async fn leave(
                 )));
             }
         }
+        check_off(&old, status).await?;
         check_silent(&chain, &keys, false).await
     };
     check_lost().await?;
+    add.check_rivals(machine, &keys).await?;
     talk::require(
         "\nAre the others lost for good? This machine can then sign alone.",
         false,
@@ -105,7 +118,39 @@ pub(super) async fn check_silent(
     })
 }
 
-/// Returns the export of a recovery that is not complete.
+/// Keeps backups until they are recovered, in place of earlier ones. So a later `setup` without them does not forget
+/// the old nodes.
+pub(super) fn remember(machine: &Machine, backups: &[PathBuf]) -> Result<(), ExitError> {
+    let (dir, earlier) = (machine.beside(DIR), exports(machine));
+    if backups.is_empty() {
+        if earlier.iter().any(|file| is_given(file)) {
+            note(&format!(
+                "This continues the recovery from the backups in {}.",
+                dir.display()
+            ));
+        }
+        return Ok(());
+    }
+    let backups = read_each(backups)?;
+    let store = || {
+        disk::create_dir(&dir)?;
+        for file in earlier.iter().filter(|file| is_given(file)) {
+            disk::remove(file)?;
+        }
+        backups.iter().enumerate().try_for_each(|(number, backup)| {
+            let file = dir.join(format!("{GIVEN}{number}.json"));
+            disk::write_atomically(&file, &[&serde_json::to_vec(backup)?])
+        })
+    };
+    store().map_err(ExitError::io)
+}
+
+fn is_given(file: &Path) -> bool {
+    file.file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with(GIVEN))
+}
+
+/// Returns the files of a recovery that is not complete.
 pub(super) fn exports(machine: &Machine) -> Vec<PathBuf> {
     let files = fs::read_dir(machine.beside(DIR))
         .into_iter()
@@ -126,6 +171,7 @@ pub(super) async fn enroll(
     chain: &OctezNode,
     backups: &[PathBuf],
 ) -> Result<(), ExitError> {
+    machine.found_cluster().await?;
     let (config, exports) = (machine.config()?, exports(machine));
     // That of node.toml is the default. It may have a password, which is no argument.
     let head =
@@ -136,7 +182,7 @@ pub(super) async fn enroll(
         .args(backups)
         .args(head))?;
     let old_nodes = machine.node()?.status().await?.old_nodes;
-    if !exports.is_empty()
+    if !exports.iter().all(|file| is_given(file))
         && old_nodes
             .iter()
             .any(|old| old.address == config.peers_address)

@@ -17,8 +17,8 @@ use super::recover;
 use super::requests;
 use super::settings;
 use super::talk::{self, and};
-use crate::commands::cluster::recover::read as read_backups;
-use crate::commands::machine::{Machine, NEVER_RETURNS, run, systemctl};
+use crate::commands::cluster::recover::{check_new, check_off, read as read_backups};
+use crate::commands::machine::{Machine, NEVER_RETURNS, systemctl};
 use crate::commands::output::note;
 
 #[derive(Debug, clap::Args)]
@@ -45,12 +45,13 @@ impl Setup {
             let mut shared = keys.filter(|key| key.shared && key.enrolled.enabled);
             recover::check_not_shared(shared.next().map(|key| key.public_key_hash))?;
         }
-        let was_used = machine.has_node() || settings::is_ours(machine);
+        let was_ours = settings::is_ours(machine);
         let (answers, has_moved) = match machine.file.exists() {
             false => (self.configure(machine).await?, false),
             true => (None, self.reconfigure(machine).await?),
         };
-        self.start(machine, was_used).await?;
+        // Only now, because `node.toml` says where the data is.
+        self.start(machine, was_ours || machine.has_node()).await?;
         if let Some(used) = machine.node()?.invitation().await?
             && used.is_used()
             && used.finished.is_none()
@@ -67,18 +68,19 @@ impl Setup {
                 return Ok(());
             }
         }
+        let mut backups = self.backup.as_slice();
         if status.me.is_none() {
-            bootstrap(machine).await?;
+            recover::remember(machine, std::mem::take(&mut backups))?;
         } else if !status.bootstrap_on.is_empty() {
             return Err(ExitError::failed(status.summary()));
         } else if status.may_fail.is_none() && status.nodes.len() > 1 {
-            let chain = recover::leave(machine, &self.add, &status).await?;
-            bootstrap(machine).await?;
-            recover::enroll(machine, &chain, &self.backup).await?;
+            let chain = recover::leave(machine, &self.add, &status, backups).await?;
+            recover::enroll(machine, &chain, std::mem::take(&mut backups)).await?;
         } else if status.nodes.len() > 1 {
             recover::close(machine)?; // the others came back in time
         }
-        let waiting = self.begin_to_sign(machine, answers).await?;
+        let waiting = self.begin_to_sign(machine, answers, backups).await?;
+        machine.found_cluster().await?;
         self.grow(machine, waiting).await
     }
 
@@ -226,24 +228,13 @@ impl Setup {
         &self,
         machine: &Machine,
         answers: Option<Answers>,
+        backups: &[PathBuf],
     ) -> Result<Option<Answers>, ExitError> {
-        let (add, reports, exports) = (
-            &self.add,
-            machine.node()?.keys().await?,
-            recover::exports(machine),
-        );
-        let backups = [exports.as_slice(), &self.backup].concat();
-        let old = (!backups.is_empty())
-            .then(|| read_backups(&backups))
+        let (add, reports) = (&self.add, machine.node()?.keys().await?);
+        let files = [&recover::exports(machine), backups].concat();
+        let old = (!files.is_empty())
+            .then(|| read_backups(&files))
             .transpose()?;
-        let old_keys = old
-            .iter()
-            .flat_map(|old| old.keys.values())
-            .filter(|key| key.enrolled.enabled);
-        let lost: Vec<_> = old_keys
-            .map(|key| key.public_key_hash)
-            .filter(|key| reports.enrolled(*key).is_none())
-            .collect();
         let mut policies = reports.keys.iter().filter_map(|key| key.enrolled.as_ref());
         let lacks = |key| {
             policies
@@ -256,10 +247,16 @@ impl Setup {
             );
             return Err(ExitError::failed(what));
         }
-        let is_done =
-            old.is_some() || policies.any(|policy| policy.policy.role != KeyRole::Companion);
-        if self.no_key || lost.is_empty() && is_done {
+        let is_done = policies.any(|policy| policy.policy.role != KeyRole::Companion);
+        if self.no_key || old.is_none() && is_done {
             return recover::close(machine).map(|()| None);
+        }
+        if let Some(old) = &old {
+            let status = machine.node()?.status().await?;
+            if status.me.is_some() {
+                check_new(&status, old)?;
+            }
+            check_off(old, &status).await?;
         }
         let (chain, mut baker) = match answers {
             Some(answers) => answers,
@@ -272,11 +269,14 @@ impl Setup {
         baker
             .keys
             .retain(|key| reports.enrolled(key.hash).is_none());
+        add.check_rivals(machine, &baker.hashes()).await?;
         add.secrets.store(machine, &mut baker).await?;
-        if !lost.is_empty() {
+        if let Some(old) = old {
+            let mut lost = old.enabled();
+            lost.retain(|key| reports.enrolled(*key).is_none_or(|key| !key.enabled));
             recover::ask_off("the old nodes", add.yes).await?;
             recover::check_silent(&chain, &lost, add.yes).await?;
-            recover::enroll(machine, &chain, &self.backup).await?;
+            recover::enroll(machine, &chain, backups).await?;
             for key in baker.hashes().iter().filter(|key| !lost.contains(key)) {
                 note(&format!(
                     "The backup lacks {key}. Run `quorate key add` now."
@@ -352,9 +352,4 @@ impl Setup {
         }
         show_baker(machine, "Now").await.and(sent)
     }
-}
-
-async fn bootstrap(machine: &Machine) -> Result<(), ExitError> {
-    let member = machine.node()?.status().await?.member;
-    run(machine.quorate("cluster bootstrap --single").arg(member)).map(drop)
 }

@@ -94,18 +94,20 @@ async fn keep_silent(
 ) -> Result<Vec<String>, ExitError> {
     let changed = wanted.iter_mut().filter_map(|declared| {
         let key = declared.enrollment.public_key.hash();
-        let (enrolled, chains) = (now.enrolled(key)?, &mut declared.enrollment.policy.chains);
-        let enables = declared.enabled && !enrolled.enabled;
-        (enables || enrolled.policy.chains != *chains).then_some((key, enables, enrolled, chains))
+        let (enrolled, chains) = (now.enrolled(key), &mut declared.enrollment.policy.chains);
+        let enables = declared.enabled && enrolled.is_none_or(|it| !it.enabled);
+        let differs = enrolled.is_some_and(|it| it.policy.chains != *chains);
+        (enables || differs).then_some((key, enables, enrolled, chains))
     });
     let (changed, mut notes): (Vec<_>, _) = (changed.collect(), Vec::new());
     if !changed.is_empty() {
         let silence = Silence::find(config, node, None).await?;
         for (key, enables, enrolled, chains) in changed {
-            match enables {
-                true => notes.push(silence.begin(key, enrolled, chains)?),
-                false => notes.extend(silence.keep(key, enrolled, chains)),
-            }
+            notes.extend(match enrolled {
+                None => silence.above_head(key, chains),
+                Some(enrolled) if enables => Some(silence.begin(key, enrolled, chains)?),
+                Some(enrolled) => silence.keep(key, enrolled, chains),
+            });
         }
     }
     Ok(notes)

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use node::admin::{AdminClient, KeyPolicyReport};
+use node::cluster::Rival;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use raft_store::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
-use super::enroll::first_level;
+use super::enroll::{MARGIN, first_level};
 
 /// What is known for the silent levels.
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub(super) struct Silence {
     unwatched: Option<String>,
     /// The keys that another signer has used, and where.
     stopped: BTreeMap<PublicKeyHash, ChainId>,
+    /// The nodes of other clusters that say they have a key.
+    rivals: Vec<Rival>,
 }
 
 impl Silence {
@@ -49,11 +52,13 @@ impl Silence {
         if let Some(head) = head {
             first = Ok(ask(head).await.map_err(ExitError::failed)?);
         }
-        let keys = node.status().await?.keys.into_iter();
+        let status = node.status().await?;
+        let keys = status.keys.into_iter();
         let stopped = keys.filter_map(|key| Some((key.key, key.other_signer?.chain)));
         Ok(Self {
             chain: head.or(configured.as_ref()).map(OctezNode::chain),
             stopped: stopped.collect(),
+            rivals: status.rivals,
             first,
             unwatched,
         })
@@ -86,7 +91,11 @@ impl Silence {
                  octez-node, or run `quorate key enable {key} --head {chain}=URL` with another one\nnothing was changed"
             )));
         }
-        Ok(match (silent, &self.unwatched) {
+        let rival = self.rivals.iter().find(|rival| rival.key == key);
+        let rival = rival
+            .map(|rival| format!("warning: {rival}\n"))
+            .unwrap_or_default();
+        let silence = match (silent, &self.unwatched) {
             (Ok(first), None) => format!(
                 "{key} stays silent until level {first}. If another signer still uses it, it is disabled again"
             ),
@@ -96,7 +105,29 @@ impl Silence {
             (Err(why), _) => format!(
                 "warning: {key} signs immediately, without first looking for another signer: {why}"
             ),
-        })
+        };
+        Ok(format!("{rival}{silence}"))
+    }
+
+    /// Raises the first level of a new key above the head: an old file does not know what was signed since. Returns what
+    /// to tell the operator.
+    pub(super) fn above_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<String> {
+        let above = self
+            .first
+            .as_ref()
+            .ok()?
+            .get()
+            .checked_sub(MARGIN)?
+            .checked_add(1);
+        let (above, Chains::Listed(levels)) = (Level::new(above?)?, chains) else {
+            return None;
+        };
+        *levels
+            .get_mut(&self.chain?)
+            .filter(|level| **level < above)? = above;
+        Some(format!(
+            "{key} gets the first level {above}, because the chain has passed the one in the file"
+        ))
     }
 
     /// Keeps the first level that a key has, as far as it is one of the silent levels or before them. Returns
