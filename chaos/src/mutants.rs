@@ -237,7 +237,7 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::OrderNotPassedOn
         | Mutant::StoppedNodesNotCalled
         | Mutant::NoWaitAtStart
-        | Mutant::HeadNotClosed => Theme::Members,
+        | Mutant::HeadNotClosed => Theme::Rivals,
         Mutant::PartNotGranted
         | Mutant::PartBeforeApplied
         | Mutant::BakerNotChecked

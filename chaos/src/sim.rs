@@ -32,6 +32,7 @@ pub mod range;
 pub mod recorder;
 mod recovery;
 pub mod request;
+pub mod rivals;
 pub mod saved_seed;
 pub mod schedule;
 pub mod shares;

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use chaos::sim::coverage::Counts;
-use chaos::sim::drills;
 use chaos::sim::plan::Theme;
 use chaos::sim::saved_seed::{self, SavedSeed};
 use chaos::sim::schedule::{Outcome, Schedule};
+use chaos::sim::{drills, rivals};
 use clap::ValueEnum as _;
 
 const SPAN: Duration = Duration::from_secs(10);
@@ -44,6 +44,20 @@ fn every_drill_has_its_end() {
             seed,
             span: SPAN,
             theme: Some(Theme::Drills),
+        };
+        let outcome = schedule.run();
+        assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));
+    }
+}
+
+/// The second round has shared keys.
+#[test]
+fn only_one_of_two_clusters_signs_r12() {
+    for seed in 1..rivals::COUNT + 5 {
+        let schedule = Schedule {
+            seed,
+            span: SPAN,
+            theme: Some(Theme::Rivals),
         };
         let outcome = schedule.run();
         assert!(outcome.is_ok(), "seed {seed}: {}", failures(&outcome));

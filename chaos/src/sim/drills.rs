@@ -21,7 +21,7 @@ use super::world::World;
 pub const COUNT: u64 = 13;
 
 /// Why a story has another end.
-type Ended = Result<(), String>;
+pub(super) type Ended = Result<(), String>;
 
 /// A healthy cluster, and what it has signed.
 struct Drill {
@@ -43,11 +43,11 @@ pub(super) async fn run(world: &Arc<World>) {
     }
 }
 
-const fn ms(milliseconds: u64) -> Duration {
+pub(super) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-fn expect(holds: bool, otherwise: &str) -> Ended {
+pub(super) fn expect(holds: bool, otherwise: &str) -> Ended {
     holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 

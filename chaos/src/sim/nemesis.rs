@@ -65,6 +65,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         | Theme::Signers
         | Theme::Disks
         | Theme::Drills
+        | Theme::Rivals
         | Theme::Snapshots => {}
     }
     let mut nemesis = Nemesis {
@@ -171,7 +172,7 @@ const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
         Theme::Disks => DISKS,
         Theme::Snapshots => SNAPSHOTS,
         Theme::Members | Theme::Traitor => MEMBERS,
-        Theme::Drills => &[],
+        Theme::Drills | Theme::Rivals => &[],
     }
 }
 

@@ -65,6 +65,8 @@ pub enum Filter {
     Above(usize),
     /// Those of Raft. It stands for any reason why hellos pass and entries do not.
     Raft,
+    /// Cards, so that an order to stop comes late.
+    Cards,
 }
 
 impl Filter {
@@ -72,6 +74,7 @@ impl Filter {
         match self {
             Self::Requests => request.is_some(),
             Self::Above(most) => bytes.min(PACKET_MAX.into()) > most,
+            Self::Cards => request == Some(RequestKind::Card),
             Self::Raft => matches!(request, Some(RequestKind::Raft | RequestKind::Snapshot)),
         }
     }

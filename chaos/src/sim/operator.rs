@@ -15,7 +15,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::sleep;
 
 use commands::{CommandSender, Reply};
-use enrollment::enrollment;
+pub(super) use enrollment::enrollment;
 pub use enrollment::{history_key, key_of};
 
 use super::host::Host;

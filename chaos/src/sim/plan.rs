@@ -41,6 +41,8 @@ pub enum Theme {
     Traitor,
     /// No random faults, but one story with a known end. No seed draws this theme.
     Drills,
+    /// One story with a second cluster, or a stranger. No seed draws this theme.
+    Rivals,
 }
 
 /// The parameters of a schedule.
@@ -126,7 +128,7 @@ impl Plan {
                 (100, 900)
             }
             Theme::Disks => (200, 600),
-            Theme::Members | Theme::Traitor | Theme::Drills => (300, 1_500),
+            Theme::Members | Theme::Traitor | Theme::Drills | Theme::Rivals => (300, 1_500),
         };
         let short = theme == Theme::Snapshots || dice.chance(200);
         let (snapshot_every, snapshot_keep) = if short {
@@ -231,6 +233,7 @@ impl Theme {
             Self::Shares => "shares",
             Self::Traitor => "traitor",
             Self::Drills => "drills",
+            Self::Rivals => "rivals",
         }
     }
 }
@@ -259,6 +262,7 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         | Theme::Snapshots
         | Theme::Members
         | Theme::Shares
+        | Theme::Rivals
         | Theme::Traitor => (dice.between(0, 20), dice.between(0, 30)),
     };
     LinkConditions {
@@ -306,6 +310,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
     let mut keys = vec![anchor];
     match theme {
         Theme::Drills => {}
+        Theme::Rivals => return vec![hsm_key(dice, 0), shared(dice, 0, 1)],
         Theme::Signers => {
             keys.push(hsm_key(dice, 0));
             keys.push(hsm_key(dice, 1));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use checker::CheckResult;
 use checker::history::{Event, Line};
+use checker::{CheckResult, Invariant};
 use raft_store::identity::ClusterState;
 use tokio::runtime::{Builder, RngSeed};
 use tokio::time::Instant;
@@ -19,6 +19,7 @@ use super::nemesis;
 use super::operator::{Operator, history_key};
 use super::plan::{Plan, Theme};
 use super::recovery;
+use super::rivals;
 use super::world::World;
 
 /// A schedule.
@@ -83,7 +84,11 @@ impl Schedule {
         let theme = plan.theme;
         let (lines, counts, unexplained) = runtime.block_on(simulate(plan));
         drop(runtime);
-        let result = checker::check(&lines);
+        let mut result = checker::check(&lines);
+        // The other promises are about the log of one cluster, which this history does not have.
+        result
+            .violations
+            .retain(|it| theme != Theme::Rivals || it.invariant == Invariant::I1);
         let trace = json_lines(&lines).map_or_else(|error| error.to_string(), |all| trace(&all));
         Outcome {
             theme,
@@ -98,8 +103,9 @@ impl Schedule {
 
 async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
     let world = World::new(plan);
-    let operator = create_cluster(&world).await;
-    if let Some(operator) = operator {
+    if world.plan.theme == Theme::Rivals {
+        rivals::run(&world).await;
+    } else if let Some(operator) = create_cluster(&world).await {
         let has_traitor = world.plan.theme == Theme::Traitor;
         // A traitor may stop the cluster for good, so the cluster must sign before it comes, and need not heal.
         if has_traitor {

@@ -18,6 +18,7 @@ use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
 use super::keys::{Pair, pair};
 use super::network::Machine;
+use super::plan::Theme;
 use super::recorder::key_text;
 use super::shares;
 
@@ -90,7 +91,12 @@ impl Hsm {
         let plans = environment.iter().flat_map(|it| &it.plan.keys);
         let shares = plans.filter(|plan| plan.is_shared).filter_map(|plan| {
             let split = shares::of(pair(plan.curve, plan.set)?.public().hash())?;
-            split.shares.get(&self.machine.0).cloned()
+            // Each of several clusters has three machines.
+            let holder = match environment.as_ref()?.plan.theme {
+                Theme::Rivals => (self.machine.0.saturating_sub(1) % 3).saturating_add(1),
+                _one_cluster => self.machine.0,
+            };
+            split.shares.get(&holder).cloned()
         });
         let keyring = Keyring::of(pairs.into_iter().map(|(pair, _)| {
             let token: Arc<dyn Signer> = Arc::new(Token {

@@ -34,7 +34,7 @@ impl Harm {
         let mut others = world.others(machine);
         // No hello can show that only Raft's messages are lost between two followers.
         let (is_one, is_out) = match filter {
-            Filter::Raft => (false, false),
+            Filter::Raft | Filter::Cards => (false, false),
             Filter::Requests | Filter::Above(_) => (dice.chance(500), dice.chance(500)),
         };
         if is_one {
@@ -59,7 +59,7 @@ impl Harm {
                 let name = match filter {
                     Filter::Requests => "closed port",
                     Filter::Above(_) => "large packets lost",
-                    Filter::Raft => "entries lost",
+                    Filter::Raft | Filter::Cards => "entries lost",
                 };
                 (name, links.iter().map(|(_, to)| *to).collect())
             }

@@ -48,7 +48,7 @@ pub fn key_of(enrollment: &Enrollment) -> history::Key {
 }
 
 /// Returns the enrollment of a key. `None` if there is no such key or its level is invalid.
-pub(super) fn enrollment(
+pub(in crate::sim) fn enrollment(
     plan: &KeyPlan,
     generation: u64,
     import: Option<(u32, Option<u32>)>,
