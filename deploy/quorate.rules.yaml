@@ -33,7 +33,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: Another cluster says that it has your key
-          description: If both sign, you get slashed. `quorate check` names its address, and says what to do.
+          description: If both sign, you get slashed. `quorate cluster status` names its address, and says what to do.
 
       - alert: QuorateDenounced
         expr: max by (job, key) (quorate_denunciations) > 0

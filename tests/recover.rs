@@ -7,7 +7,7 @@ use node::admin::WatermarkExport;
 use tezos::Curve;
 
 use crate::new_node::NewNode;
-use crate::world::{Outcome, PATIENCE, World, attestation, insist, level_round};
+use crate::world::{PATIENCE, World, attestation, insist, level_round};
 
 /// Returns the only file in a directory.
 fn only_file(dir: &Path) -> String {
@@ -73,17 +73,13 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     let public = key.to_string();
     let enroll = ["key", "enroll", &public, "--yes", "--any-chain-from", "0"];
     new.runs(&enroll).await;
-    let closed = new.runs(&recover).await;
-    assert!(closed.contains("is already enrolled"), "{closed}");
-    let client = new.client();
-    let again = insist(
-        &client,
-        &world.checker,
-        &key,
-        &attestation(&key, level_round(20, 0), 1),
-    )
-    .await;
-    assert!(matches!(again, Outcome::Refused(..)), "{again:?}");
+    let refused = new.process.run(&recover).await.unwrap_err().to_string();
+    assert!(refused.contains("may sign again"), "{refused}");
+    let status = new.runs(&["cluster", "status"]).await;
+    assert!(
+        !status.contains("lost cluster"),
+        "a refused command has committed: {status}"
+    );
     let hash = key.hash().to_string();
     new.runs(&["key", "disable", &hash, "--yes"]).await;
 
@@ -95,6 +91,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
     );
     let again = new.runs(&recover).await;
     assert!(again.contains("is already enrolled"), "{again}");
+    let client = new.client();
     let below = insist(&client, &world.checker, &key, &sign(120)).await;
     assert!(
         format!("{below:?}").contains("from level 121 on"),

@@ -2,13 +2,19 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cli::dev::config::Plan;
 use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use node::admin::Status;
+use node::cluster::card_at;
+use node::peers::tls_transport::call_as_nobody;
+use node::peers::transport::RequestKind;
+use raft_store::codec;
+use raft_store::member::Fingerprint;
 use tezos::Curve;
+use tokio::time::sleep;
 
 use crate::new_node::{NewNode, configure};
 use crate::upgrade::earlier_builds;
@@ -88,7 +94,10 @@ async fn stop_without_a_signature(world: &mut World, mut running: Vec<u64>) {
 
 #[tokio::test]
 async fn returning_nodes_of_a_lost_cluster_stop_r39() {
-    let mut world = World::of(&[Curve::Ed25519]).await;
+    stop_and_hand_over(World::of(&[Curve::Ed25519]).await).await;
+}
+
+async fn stop_and_hand_over(mut world: World) {
     let backup = lose(&mut world).await;
     let keys = world.node(1).data_dir().join("keys");
     let new = NewNode::start(11, world.dir(), &keys, &[]).await;
@@ -170,6 +179,65 @@ async fn an_old_node_of_an_earlier_version_is_shown_r39() {
     let mut world = World::create(plan, |_node| {}).await;
     let keys = world.node(1).data_dir().join("keys");
     is_shown(&mut world, &keys).await;
+}
+
+/// The last release has no cards, and stops for the message that it knows.
+#[tokio::test]
+async fn an_old_node_of_an_earlier_version_stops_r39() {
+    let plan = Plan {
+        program: earlier_builds().pop().unwrap(),
+        ..plan(&[Curve::Ed25519])
+    };
+    stop_and_hand_over(World::create(plan, |_node| {}).await).await;
+}
+
+#[tokio::test]
+async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let sign = async |level| {
+        let message = attestation(&key, level_round(level, 0), 0);
+        world.insist(&[1], &key, &message).await.signature();
+    };
+    sign(1).await;
+    // This waits until node 1 has applied the signature. Before that, the key is new there.
+    world.quorate(1, &["key", "list"]).await;
+    let address = format!("127.0.0.1:{}", world.node(1).ports().peers);
+    let mut card = card_at(&address).await.unwrap().1.unwrap();
+    "somebody.else:7".clone_into(&mut card.address);
+    (card.cluster, card.majority) = (Some([0; 16]), [Fingerprint::default()].into());
+    let body = codec::encode(&card).unwrap();
+    let lines = || fs::read_to_string(world.node(1).log()).unwrap();
+    let before = lines().len();
+    let claims = async {
+        loop {
+            let answer = call_as_nobody(&address, RequestKind::Card, body.clone());
+            tokio::join!(answer, sleep(Duration::from_millis(100)));
+        }
+    };
+    let baker = async {
+        for level in 2..12 {
+            sign(level).await;
+            sleep(Duration::from_millis(300)).await;
+        }
+        // Another node knows it too, and names the real address.
+        let is_shown = || async {
+            let said = world.quorate(2, &["cluster", "status"]).await;
+            let fits = said.contains("the node at 127.0.0.1:7 says that it has");
+            fits.then_some(()).ok_or(said)
+        };
+        wait_for("a warning", PATIENCE, is_shown).await.unwrap();
+    };
+    tokio::select! {
+        () = claims => {}
+        () = baker => {}
+    }
+    let log = lines().split_off(before);
+    assert_eq!(log.matches("says that it has").count(), 1, "{log}");
+    assert!(
+        !log.contains("peer connection") && !log.contains("peer port"),
+        "{log}"
+    );
 }
 
 async fn is_shown(world: &mut World, keys: &Path) {

@@ -1,6 +1,7 @@
 //! The first conversation with Quorate, and the mistakes in it, on real nodes.
 
 mod later;
+mod second_cluster;
 mod shared_key;
 mod site;
 mod terminal;
@@ -226,7 +227,8 @@ fn setup_on_the_second_machine_enrolls_nothing() {
             .unwrap_err()
             .contains("The chain cannot show another signer")
     );
-    assert!(!site.signs(2, 8_012_371) && !site.signs(3, 8_012_371));
+    assert!(!site.signs(2, 8_012_371));
+    site.until(3, "status", "not in a cluster");
     let joins = "
         This machine gets the name n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
         The old node of this machine can never return. Its data is now in

@@ -216,8 +216,7 @@ impl OldCluster {
         enrollments.collect()
     }
 
-    /// Returns the levels up to which the old cluster may have signed with a key that now has these chains. A head counts
-    /// only below the first level, because the key may be signing here.
+    /// Returns the levels up to which the old cluster may have signed with a key that now has these chains.
     pub(crate) fn closed(
         &self,
         key: PublicKeyHash,
@@ -226,10 +225,7 @@ impl OldCluster {
     ) -> impl Iterator<Item = (ChainId, Level)> + use<> {
         let signed = self.signed.iter().filter(|((of, _), _)| *of == key);
         let signed = signed.map(|((_, chain), level)| (*chain, *level));
-        let heads = heads.iter().filter_map(|(chain, head)| {
-            let below = chains.first_level(*chain)?.get().checked_sub(1)?;
-            Some((*chain, Level::new(below)?.min(*head)))
-        });
+        let heads = heads.iter().map(|(chain, head)| (*chain, *head));
         let mut all = migrate::highest(signed.chain(heads));
         all.retain(|chain, _| {
             chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed)
@@ -264,6 +260,29 @@ fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostClus
 }
 
 impl FirstLevels {
+    /// Checks that a key which is enrolled already does not begin below a given first level. Without a head, nothing
+    /// else covers the levels since the backup.
+    ///
+    /// # Errors
+    /// Returns an error that names the level.
+    pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<(), ExitError> {
+        let mut given = self
+            .given
+            .iter()
+            .filter(|(chain, _)| !self.heads.contains_key(chain));
+        let low = given.find(|(chain, level)| {
+            chains
+                .first_level(*chain)
+                .is_some_and(|first| first < *level)
+        });
+        low.map_or(Ok(()), |(chain, level)| {
+            Err(ExitError::failed(format!(
+                "{key} is enrolled already, and may sign again what the old cluster has signed on \
+                 {chain} below level {level}; run `quorate key disable {key}`, then this command again"
+            )))
+        })
+    }
+
     /// Returns the first level on a chain. `known` is the highest level of the old cluster.
     fn on(&self, chain: ChainId, known: Option<Level>) -> Result<Level, ExitError> {
         let given = self.given.iter().filter(|(on, _)| *on == chain);

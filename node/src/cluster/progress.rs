@@ -91,7 +91,7 @@ impl Progress {
                 );
             }
         }
-        // Without a leader, no node can get what it lacks.
+        // A node gets missing entries only from a leader.
         if view.followed_leader(times).is_none() || mutant::active(Mutant::BehindCounted) {
             positions.clear();
         }

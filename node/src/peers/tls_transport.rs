@@ -297,7 +297,7 @@ async fn call_stranger(
 }
 
 /// The same for a program that is no node.
-pub(crate) async fn call_as_nobody(
+pub async fn call_as_nobody(
     address: &str,
     kind: RequestKind,
     body: Vec<u8>,

@@ -78,16 +78,14 @@ impl Args {
         // Again, because the old nodes may have signed until now.
         let (first, reports) = (self.first_levels().await?, node.keys().await?);
         let enrollments = old.enrollments(first.clone())?;
-        let known = reports
-            .keys
-            .iter()
-            .filter(|key| old.keys.contains_key(&key.public_key_hash));
-        let known = known.filter_map(|key| Some((key.public_key_hash, key.enrolled.as_ref()?)));
-        let signed = known.flat_map(|(hash, key)| {
-            let closed = old.closed(hash, &key.policy.chains, &first.heads);
-            closed.map(move |(chain, level)| (hash, chain, level))
-        });
-        let mut signed: Vec<_> = signed.collect();
+        let mut signed = Vec::new();
+        for hash in old.keys.keys().copied() {
+            if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
+                first.check_above(hash, &key.policy.chains)?;
+                let closed = old.closed(hash, &key.policy.chains, &first.heads);
+                signed.extend(closed.map(|(chain, level)| (hash, chain, level)));
+            }
+        }
         // First, so that the nodes look for the old ones before they sign. It is permanent, so no check comes after it.
         for (id, add) in old.lost.clone() {
             let (add, signed) = (Box::new(add), std::mem::take(&mut signed));

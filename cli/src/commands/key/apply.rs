@@ -104,7 +104,7 @@ async fn keep_silent(
         let silence = Silence::find(config, node, None).await?;
         for (key, enables, enrolled, chains) in changed {
             notes.extend(match enrolled {
-                None => silence.above_head(key, chains),
+                None => silence.at_head(key, chains),
                 Some(enrolled) if enables => Some(silence.begin(key, enrolled, chains)?),
                 Some(enrolled) => silence.keep(key, enrolled, chains),
             });

@@ -109,24 +109,18 @@ impl Silence {
         Ok(format!("{rival}{silence}"))
     }
 
-    /// Raises the first level of a new key above the head: an old file does not know what was signed since. Returns what
+    /// Raises the first level of a new key to the head: an old file does not know what was signed since. Returns what
     /// to tell the operator.
-    pub(super) fn above_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<String> {
-        let above = self
-            .first
-            .as_ref()
-            .ok()?
-            .get()
-            .checked_sub(MARGIN)?
-            .checked_add(1);
-        let (above, Chains::Listed(levels)) = (Level::new(above?)?, chains) else {
+    pub(super) fn at_head(&self, key: PublicKeyHash, chains: &mut Chains) -> Option<String> {
+        let head = Level::new(self.first.as_ref().ok()?.get().checked_sub(MARGIN)?)?;
+        let Chains::Listed(levels) = chains else {
             return None;
         };
         *levels
             .get_mut(&self.chain?)
-            .filter(|level| **level < above)? = above;
+            .filter(|level| **level < head)? = head;
         Some(format!(
-            "{key} gets the first level {above}, because the chain has passed the one in the file"
+            "{key} gets the first level {head}, because the chain has passed the one in the file"
         ))
     }
 

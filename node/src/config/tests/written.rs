@@ -7,7 +7,12 @@ fn load(bytes: &[u8]) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.toml");
     raft_store::disk::write_atomically(&file, &[bytes]).unwrap();
-    Config::load(&file).map_err(|error| error.what)
+    let config = Config::load(&file).map_err(|error| error.what)?;
+    let backup_dir = "backups".into(); // each file is in another directory
+    Ok(Config {
+        backup_dir,
+        ..config
+    })
 }
 
 #[test]

@@ -1,0 +1,187 @@
+//! Ordinary commands beside a cluster that has the key. None of them may make a second signer (R12).
+
+use std::fs;
+
+use node::admin::WatermarkExport;
+
+use super::site::{SCRIPT, Site};
+
+const FIRST: u32 = 8_012_371;
+
+/// `setup` from the backup in the file `backup`.
+const RECOVER: &str =
+    "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --backup backup --yes";
+
+impl Site {
+    fn is_ready(&self, machine: u8) -> bool {
+        let curl = format!("curl --noproxy '*' -fs http://10.0.0.{machine}:7201/readyz");
+        self.sh(machine, &curl).is_ok()
+    }
+
+    fn reinstall(&self, machine: u8) {
+        self.kill(machine);
+        self.sh(machine, "rm -r data node.toml password").unwrap();
+    }
+
+    /// Gives the newest backup of one machine to others.
+    fn copy_backup(&self, from: u8, to: &[u8]) -> WatermarkExport {
+        let files = fs::read_dir(self.path(from, "backups")).unwrap();
+        let files = files.map(|file| file.unwrap().path());
+        let newest = files
+            .filter(|file| file.extension().unwrap() == "json")
+            .max();
+        let text = fs::read_to_string(newest.unwrap()).unwrap();
+        for machine in to {
+            self.write(*machine, "backup", &text);
+        }
+        serde_json::from_str(&text).unwrap()
+    }
+
+    #[track_caller]
+    fn refuses(&self, machine: u8, words: &str, text: &str) {
+        let said = self.script(machine, words).unwrap_err();
+        assert!(said.contains(&self.real(text)), "{said}");
+    }
+}
+
+#[test]
+fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
+    let site = Site::of_three();
+    assert!(site.signs(2, FIRST));
+
+    // A new system with the old data.
+    site.kill(1);
+    site.sh(1, "rm node.toml").unwrap();
+    site.script(1, SCRIPT).unwrap();
+    assert!(!site.path(1, "data/old-node-1").exists());
+
+    site.reinstall(1);
+    let invite = "run `quorate invite` there";
+    site.refuses(1, SCRIPT, invite);
+    assert!(!site.is_ready(1));
+    site.refuses(1, "check", invite);
+    site.run(1, "setup").ends(
+        1,
+        "... WARNING: ... (yes/no): «no» quorate: no key was enrolled, ...",
+    );
+
+    // By hand, it becomes a cluster that leaves the requests to the others.
+    site.script(1, "setup --no-key --yes").unwrap();
+    site.until(1, "cluster status", invite);
+    assert!(!site.is_ready(1));
+    site.refuses(
+        1,
+        "key add --baker $BAKER --secret-key-file key --yes",
+        invite,
+    );
+    let checked = site.script(1, "check").unwrap_err();
+    assert!(
+        checked.contains(invite) && !checked.contains("key add"),
+        "{checked}"
+    );
+
+    let line = site.script(2, "invite --yes").unwrap();
+    site.script(1, &line.replace("quorate ", "")).unwrap();
+    assert!(site.signs(1, FIRST + 1));
+}
+
+#[test]
+fn a_node_restored_to_its_days_alone_is_disabled_r12() {
+    let site = Site::new();
+    let line = site.script(1, SCRIPT).unwrap().replace("quorate ", "");
+    site.kill(1);
+    site.sh(1, "cp -a data alone").unwrap();
+    site.script(1, SCRIPT).unwrap();
+    for machine in [2, 3] {
+        site.script(machine, &line).unwrap();
+    }
+    assert!(site.signs(2, FIRST));
+
+    site.kill(1);
+    site.sh(1, "rm -r data && mv alone data").unwrap();
+    site.script(1, "setup --no-key --yes").ok();
+    site.until(1, "key list", "disabled");
+    let checked = site.script(1, "check").unwrap_err();
+    assert!(
+        checked.contains("1. Another signer uses your key"),
+        "{checked}"
+    );
+    assert!(
+        checked.contains("invite` there") && !checked.contains("key enable"),
+        "{checked}"
+    );
+    assert!(!site.is_ready(1));
+    assert!(site.signs(2, FIRST + 1));
+}
+
+#[test]
+fn a_given_backup_is_recorded_or_refused_r12() {
+    let site = Site::of_three();
+    assert_eq!(site.copy_backup(1, &[1, 4, 5]).voters.len(), 3);
+    site.refuses(1, RECOVER, "still in the cluster of the backup");
+    site.refuses(4, RECOVER, "of the old cluster is running");
+    assert!(!site.is_ready(4));
+
+    // The advice of `check` continues the recovery.
+    (1..=3).for_each(|machine| site.kill(machine));
+    site.refuses(4, "check", "quorate setup");
+    site.script(4, SCRIPT).unwrap();
+    site.refuses(4, "check", "quorate cluster forget 10.0.0.2:7101");
+    site.kill(4);
+
+    // The backup is found only after a plain `setup`.
+    site.script(5, SCRIPT).unwrap();
+    site.script(5, RECOVER).unwrap();
+    site.refuses(5, "check", "quorate cluster forget 10.0.0.2:7101");
+}
+
+#[test]
+fn a_cluster_is_recovered_only_once_r12() {
+    let site = Site::of_three();
+    site.copy_backup(1, &[1, 2]);
+    site.kill(3);
+    site.reinstall(1);
+    site.reinstall(2);
+    site.script(1, RECOVER).unwrap();
+    site.refuses(2, RECOVER, "is in another cluster that has $BAKER");
+    assert!(!site.is_ready(2));
+}
+
+#[test]
+fn a_lost_cluster_does_not_recover_its_successor_r12() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    site.copy_backup(1, &[2]);
+    site.kill(1);
+    site.script(2, RECOVER).unwrap();
+    site.copy_backup(2, &[1]);
+    site.kill(2);
+    site.script(1, SCRIPT).unwrap();
+    site.refuses(
+        1,
+        "cluster recover --watermarks backup --yes",
+        "has replaced this one",
+    );
+    assert!(site.signs(1, FIRST));
+}
+
+#[test]
+fn no_file_or_edit_opens_the_levels_of_the_chain_r12() {
+    let site = Site::new();
+    site.script(1, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap();
+    site.script(1, "key import --file key").unwrap();
+    let public = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
+    let keys =
+        format!("[[key]]\npublic_key = \"{public}\"\nchains = {{ NetXdQprcVkpaWU = 1000 }}\n");
+    site.write(1, "keys.toml", &keys);
+    for _ in 0..2 {
+        site.script(1, "key apply keys.toml --yes").unwrap();
+        assert!(!site.signs(1, 8_012_340));
+    }
+    let edit = |level: u32| format!("key edit $BAKER --chain NetXdQprcVkpaWU={level} --yes");
+    site.script(1, &edit(9_000_000)).unwrap();
+    site.refuses(1, &edit(8_012_341), "is at level 8012341");
+    site.script(1, &edit(8_012_342)).unwrap();
+    assert!(site.signs(1, 8_012_342));
+}
