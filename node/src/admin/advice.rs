@@ -84,13 +84,12 @@ impl Status {
         bad("your stake is at risk", denounced.problem.clone()?)
     }
 
-    /// Says what to do about rivals. A key that has moved to another cluster is no problem while this one has others.
+    /// Says what to do about the first rival of each key. A key that has moved to another cluster is no problem while
+    /// this one has others.
     pub fn rival_warnings(&self) -> Vec<String> {
         let has_no_key = self.nodes.iter().all(|node| node.can_sign.is_empty());
-        let rivals = self
-            .rivals
-            .iter()
-            .filter(|rival| has_no_key || rival.verdict >= Verdict::Warn);
+        let (rivals, mut keys) = (self.rivals.iter(), BTreeSet::new());
+        let rivals = rivals.filter(|rival| (has_no_key || rival.verdict >= Verdict::Warn) && keys.insert(rival.key));
         rivals.map(ToString::to_string).collect()
     }
 

@@ -184,7 +184,7 @@ impl Witness {
         });
         tracing::error!(
             key = %hash, %level, %round, bytes = finding.bytes, %signature, shown_by = finding.shown_by,
-            "another signer uses this key, so it is disabled here; switch that signer off, then run `quorate key enable {hash}`"
+            "another signer uses this key, so it is disabled here; `quorate cluster status` says how to continue"
         );
         // First, because the command may be committed although its reply is lost.
         self.0.records.lock().findings.insert(hash, finding);

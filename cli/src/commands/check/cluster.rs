@@ -155,7 +155,7 @@ fn signing(findings: &mut Findings, status: &Status, keys: &[&ExportedKey]) {
     );
     let refused = status.unsigned.iter().filter(|request| {
         request.age_s < REFUSED_S
-            && request.reason != "below_first_level"
+            && !["below_first_level", "lost_cluster_signs"].contains(&&*request.reason)
             && request.text != signing.reason
     });
     findings.add(
@@ -266,6 +266,7 @@ async fn bakers_keys(
             .find(|key| key.public_key_hash == hash)
             .map(|key| &key.enrolled)
         {
+            _ if rival.is_some_and(|it| status.rival_warnings().contains(&it.to_string())) => continue,
             _ if let Some(rival) = rival => format!("is not enabled here: {rival}."),
             None => "is not enrolled. Run here:\n  quorate key add".to_owned(),
             Some(policy) if !policy.enabled => {
