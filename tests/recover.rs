@@ -4,7 +4,7 @@ use std::path::Path;
 
 use cli::dev::deadline::wait_for;
 use node::admin::WatermarkExport;
-use tezos::Curve;
+use tezos::{Curve, PublicKey};
 
 use crate::new_node::NewNode;
 use crate::world::{PATIENCE, World, attestation, insist, level_round};
@@ -69,19 +69,7 @@ async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
 
     refuses_without_keys(&new, &recover, &disk).await;
 
-    // A key that was enrolled too low must not sign again what the old cluster signed.
-    let public = key.to_string();
-    let enroll = ["key", "enroll", &public, "--yes", "--any-chain-from", "0"];
-    new.runs(&enroll).await;
-    let refused = new.process.run(&recover).await.unwrap_err().to_string();
-    assert!(refused.contains("may sign again"), "{refused}");
-    let status = new.runs(&["cluster", "status"]).await;
-    assert!(
-        !status.contains("lost cluster"),
-        "a refused command has committed: {status}"
-    );
-    let hash = key.hash().to_string();
-    new.runs(&["key", "disable", &hash, "--yes"]).await;
+    refuses_a_low_key(&new, &recover, &key).await;
 
     let output = new.runs(&recover).await;
     println!("{output}");
@@ -128,6 +116,21 @@ async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
         refused.contains("2 of 3 old disks are available"),
         "{refused}"
     );
+}
+
+/// A key that was enrolled too low must not sign again what the old cluster signed. It is disabled afterwards.
+async fn refuses_a_low_key(new: &NewNode, recover: &[&str], key: &PublicKey) {
+    let (public, hash) = (key.to_string(), key.hash().to_string());
+    new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"])
+        .await;
+    let refused = new.process.run(recover).await.unwrap_err().to_string();
+    assert!(refused.contains("may sign again"), "{refused}");
+    let status = new.runs(&["cluster", "status"]).await;
+    assert!(
+        !status.contains("lost cluster"),
+        "it has committed: {status}"
+    );
+    new.runs(&["key", "disable", &hash, "--yes"]).await;
 }
 
 /// Versions up to 0.4.0 export no keys from the disk of a later one.

@@ -121,6 +121,12 @@ fn a_given_backup_is_recorded_or_refused_r12() {
     site.refuses(1, RECOVER, "still in the cluster of the backup");
     site.refuses(4, RECOVER, "of the old cluster is running");
     assert!(!site.is_ready(4));
+    site.script(5, "setup --no-key --octez-node 10.0.0.10 --yes")
+        .unwrap();
+    site.refuses(5, RECOVER, "of the old cluster is running");
+    site.refuses(5, "key add --yes", "a recovery is not complete");
+    site.reinstall(5);
+    site.sh(5, "rm -r recovering").unwrap();
 
     // The advice of `check` continues the recovery.
     (1..=3).for_each(|machine| site.kill(machine));
@@ -145,6 +151,27 @@ fn a_cluster_is_recovered_only_once_r12() {
     site.script(1, RECOVER).unwrap();
     site.refuses(2, RECOVER, "is in another cluster that has $BAKER");
     assert!(!site.is_ready(2));
+}
+
+#[test]
+fn the_members_of_a_cluster_that_gave_way_can_join_r12() {
+    let site = Site::of_three();
+    site.script(1, "key disable $BAKER --yes").unwrap();
+    // The new cluster calls these addresses, but has no order for the nodes there.
+    let mut backup = site.copy_backup(1, &[]);
+    backup.keys[0].enrolled.enabled = true;
+    backup.cluster_id = "00".repeat(16);
+    for voter in backup.voters.values_mut() {
+        voter.fingerprint.0.reverse();
+    }
+    site.write(4, "backup", &serde_json::to_string(&backup).unwrap());
+    let line = site.script(4, RECOVER).unwrap().replace("quorate ", "");
+    for machine in [1, 2] {
+        site.until(machine, "check", "run `quorate invite` there");
+        site.script(machine, &format!("{} --yes", line.trim()))
+            .unwrap();
+    }
+    site.until(4, "cluster status", "1 of 3 nodes may fail now");
 }
 
 #[test]

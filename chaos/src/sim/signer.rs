@@ -92,9 +92,9 @@ impl Hsm {
         let shares = plans.filter(|plan| plan.is_shared).filter_map(|plan| {
             let split = shares::of(pair(plan.curve, plan.set)?.public().hash())?;
             // Each of several clusters has three machines.
-            let holder = match environment.as_ref()?.plan.theme {
-                Theme::Rivals => (self.machine.0.saturating_sub(1) % 3).saturating_add(1),
-                _one_cluster => self.machine.0,
+            let holder = match environment.as_ref()?.plan.theme == Theme::Rivals {
+                true => (self.machine.0.saturating_sub(1) % 3).saturating_add(1),
+                false => self.machine.0,
             };
             split.shares.get(&holder).cloned()
         });

@@ -11,6 +11,9 @@ use crate::cluster::Verdict;
 use crate::exit::{Exit, ExitError};
 use crate::peers::tls_transport::OTHER_VERSION;
 
+/// A stranger can invent many keys.
+const RIVALS_SHOWN: usize = 4;
+
 impl Status {
     /// Returns the name of this node.
     pub fn own_name(&self) -> &str {
@@ -84,13 +87,22 @@ impl Status {
         bad("your stake is at risk", denounced.problem.clone()?)
     }
 
-    /// Says what to do about the first rival of each key. A key that has moved to another cluster is no problem while
+    /// Says what to do about the first rivals. A key that has moved to another cluster is no problem while
     /// this one has others.
     pub fn rival_warnings(&self) -> Vec<String> {
         let has_no_key = self.nodes.iter().all(|node| node.can_sign.is_empty());
-        let (rivals, mut keys) = (self.rivals.iter(), BTreeSet::new());
-        let rivals = rivals.filter(|rival| (has_no_key || rival.verdict >= Verdict::Warn) && keys.insert(rival.key));
-        rivals.map(ToString::to_string).collect()
+        let rivals = self
+            .rivals
+            .iter()
+            .filter(|rival| has_no_key || rival.verdict >= Verdict::Warn);
+        rivals.take(RIVALS_SHOWN).map(ToString::to_string).collect()
+    }
+
+    /// Returns whether this cluster has no enabled key, because another one signs instead.
+    pub fn has_given_way(&self) -> bool {
+        let is_found = self.keys.iter().any(|key| key.other_signer.is_some());
+        self.nodes.iter().all(|node| node.can_sign.is_empty())
+            && (is_found || !self.rivals.is_empty())
     }
 
     /// Returns the first reason why this node gets no signature, whatever the baker asks for.
@@ -99,6 +111,9 @@ impl Status {
         let here = "your baker gets no signatures from this node";
         let bad = |title, reason: String| Some(Signing::new(Outlook::Bad, title, reason));
         let wait = |title, reason: String| Some(Signing::new(Outlook::Warning, title, reason));
+        if let Some(rival) = self.rivals.first().filter(|_| self.has_given_way()) {
+            return bad(here, rival.to_string());
+        }
         if let Some(next) = self.bootstrap_next() {
             return wait("your baker gets no signatures yet", next);
         }

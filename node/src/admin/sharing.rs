@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::{Admin, load, store};
-use crate::cluster::{View, responds};
+use crate::cluster::{View, responds, some};
 use crate::witness::Records;
 
 /// The tag of a [`Report`] in a hello.
@@ -15,9 +15,6 @@ const TAG: u8 = 1;
 
 /// The file with the findings, so that a restart does not end their alert.
 const FILE: &str = "other-signers.json";
-
-/// The maximum number of findings, and of tallies, in one hello. More of them take turns.
-const SHARED_MAX: usize = 16;
 
 /// What a node tells the others.
 #[derive(Default, Deserialize, Serialize)]
@@ -95,8 +92,12 @@ pub(crate) async fn share_records(admin: Arc<Admin>) {
             let Records { findings, tallies } = admin.witness.records();
             let report = Report {
                 records: Records {
-                    findings: some(&findings, turn),
-                    tallies: some(&tallies, turn),
+                    findings: some(findings.iter(), turn)
+                        .map(|(key, one)| (*key, one.clone()))
+                        .collect(),
+                    tallies: some(tallies.iter(), turn)
+                        .map(|(key, one)| (*key, one.clone()))
+                        .collect(),
                 },
                 ..admin.report_of(&view, me).unwrap_or_default()
             };
@@ -111,12 +112,4 @@ pub(crate) async fn share_records(admin: Arc<Admin>) {
         }
         sleep(admin.times.hello_interval).await;
     }
-}
-
-/// Returns the records whose turn it is.
-fn some<K: Copy + Ord, V: Clone>(all: &BTreeMap<K, V>, turn: usize) -> BTreeMap<K, V> {
-    let first = turn.wrapping_mul(SHARED_MAX).checked_rem(all.len());
-    let records = all.iter().cycle().skip(first.unwrap_or(0));
-    let records = records.take(SHARED_MAX);
-    records.map(|(key, one)| (*key, one.clone())).collect()
 }

@@ -152,7 +152,7 @@ pub struct Status {
     /// The nodes of lost clusters that may still sign.
     #[serde(default)]
     pub old_nodes: Vec<OldNode>,
-    /// The nodes of other clusters that say they have a key. The first one weighs most.
+    /// For each key that another cluster says it has, one node of that cluster. The first one weighs most.
     #[serde(default)]
     pub rivals: Vec<Rival>,
     /// Whether the baker gets signatures.

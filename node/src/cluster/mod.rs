@@ -265,6 +265,16 @@ impl Cluster {
     }
 }
 
+/// Returns the records whose turn it is in a hello. It has at most 16 of a kind.
+pub(crate) fn some<I: ExactSizeIterator + Clone>(
+    all: I,
+    turn: usize,
+) -> impl Iterator<Item = I::Item> {
+    let count = all.len().min(16);
+    let first = turn.wrapping_mul(count).checked_rem(all.len());
+    all.cycle().skip(first.unwrap_or(0)).take(count)
+}
+
 /// Returns how long a peer counts as alive after its last hello.
 fn peer_timeout(times: &Times) -> Duration {
     times.hello_interval.saturating_mul(2)

@@ -34,6 +34,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::calling::card_at;
 pub(super) use self::calling::run;
+use self::card::CLAIMS_MAX;
 pub use self::card::{Card, Claim, LastSigned};
 use self::memory::Memory;
 pub(super) use self::memory::keep;
@@ -56,7 +57,7 @@ const TAG: u8 = 6;
 /// The maximum number of cards that a node keeps. Those that weigh least go first.
 const KEPT_MAX: usize = 16;
 
-/// The maximum number of cards in a hello, and of claims on each.
+/// The number of claims on a card that a hello has, beyond those that hold a key.
 const PASSED_MAX: usize = 8;
 
 /// The number of levels that a new key leaves to another cluster.
@@ -65,8 +66,8 @@ const GIVE_WAY_LEVELS: usize = 3;
 /// What a node knows of other clusters.
 #[derive(Debug)]
 pub(super) struct Rivals {
-    /// The last card of each node, and when it came.
-    cards: Mutex<BTreeMap<Fingerprint, (Met, Instant)>>,
+    /// The last card of each node.
+    cards: Mutex<BTreeMap<Fingerprint, Kept>>,
     /// By key, chain and first level.
     gave_way: Mutex<BTreeMap<(PublicKeyHash, ChainId, Level), LeftOut>>,
     memory: Mutex<Memory>,
@@ -86,6 +87,14 @@ type LeftOut = (BTreeSet<Level>, Instant);
 struct Met {
     sender: Fingerprint,
     card: Card,
+}
+
+#[derive(Debug)]
+struct Kept {
+    met: Arc<Met>,
+    /// When it came, and its verdict then.
+    at: Instant,
+    weight: Option<Verdict>,
 }
 
 impl Met {
@@ -168,42 +177,42 @@ impl Inner {
             return self.hear_when_stopped(sender, &card).await;
         }
         self.with_side(|side| {
-            side.verify(&mut card);
-            let (met, mut cards) = (Met { sender, card }, self.rivals.cards.lock());
-            let weight = met.weight(side);
-            let before = cards.insert(sender, (met, Instant::now()));
-            if weight >= Some(Verdict::GiveWay) && weight != before.and_then(|it| it.0.weight(side))
-            {
+            side.verify(sender, &mut card);
+            let (met, mut cards) = (Arc::new(Met { sender, card }), self.rivals.cards.lock());
+            let (at, weight) = (Instant::now(), met.weight(side));
+            let before = cards.insert(sender, Kept { met, at, weight });
+            if weight >= Some(Verdict::GiveWay) && weight != before.and_then(|it| it.weight) {
                 self.rivals.news.notify_one();
             }
             if cards.len() > KEPT_MAX {
-                let ranks = cards
-                    .values()
-                    .map(|(met, at)| (met.weight(side), *at, met.sender));
-                let least = ranks.min().map(|(_, _, sender)| sender);
+                let least = cards.values().min_by_key(|kept| (kept.weight, kept.at));
+                let least = least.map(|kept| kept.met.sender);
                 cards.retain(|sender, _| Some(*sender) != least);
             }
         });
     }
 
     /// Returns the cards that this node has just got, and the proofs that still wait for their entry.
-    fn own_cards(&self, side: &Side<'_>) -> Vec<Met> {
+    fn own_cards(&self, side: &Side<'_>) -> Vec<Arc<Met>> {
         let mut cards = self.rivals.cards.lock();
-        cards.retain(|_, (met, at)| {
-            at.elapsed() < MEETING_TIME || met.weight(side) >= Some(Verdict::Disable)
+        cards.retain(|_, kept| {
+            kept.at.elapsed() < MEETING_TIME || kept.met.weight(side) >= Some(Verdict::Disable)
         });
-        cards.values().map(|(met, _)| met.clone()).collect()
+        cards.values().map(|kept| Arc::clone(&kept.met)).collect()
     }
 
     /// Calls `read` with the cards of this node and of its peers. Returns the default if there are none.
-    fn with_cards<T: Default>(&self, read: impl FnOnce(&Side<'_>, &[Met]) -> T) -> T {
-        let mut cards: Vec<Met> = {
+    fn with_cards<T: Default>(&self, read: impl FnOnce(&Side<'_>, &[Arc<Met>]) -> T) -> T {
+        let mut cards: Vec<Arc<Met>> = {
             let view = self.view.borrow();
             let peers = view.peers.values().filter(|it| responds(it, &self.times));
             let passed = peers.filter_map(|peer| peer.trusted_hello()?.more.get(&TAG));
             let passed =
                 passed.flat_map(|bytes| codec::decode::<Vec<Met>>(bytes).unwrap_or_default());
-            passed.filter(|met| met.card.is_valid()).collect()
+            passed
+                .filter(|met| met.card.is_valid())
+                .map(Arc::new)
+                .collect()
         };
         if cards.is_empty() && self.rivals.cards.lock().is_empty() {
             return T::default();
@@ -214,21 +223,22 @@ impl Inner {
         })
     }
 
-    /// Adds the last signatures to a hello, and the cards and claims that weigh most.
+    /// Adds the last signatures to a hello, and the claims that weigh most.
     pub(super) fn add_rivals(&self, more: &mut BTreeMap<u8, Vec<u8>>) {
         self.add_last_signed(more);
-        let passed = self.with_side(|side| {
-            let mut cards = self.own_cards(side);
-            cards.retain(|met| met.weight(side).is_some());
+        let passed: Vec<Met> = self.with_side(|side| {
+            let (mut cards, mut room) = (self.own_cards(side), 0..CLAIMS_MAX);
             cards.sort_by_cached_key(|met| Reverse(met.weight(side)));
-            cards.truncate(PASSED_MAX);
-            for Met { sender, card } in &mut cards {
-                let mut claims = card.claims.clone();
-                claims.sort_by_cached_key(|claim| Reverse(side.weigh(*sender, card, claim)));
-                claims.truncate(PASSED_MAX);
-                (card.claims, card.orders) = (claims, BTreeMap::new());
-            }
-            cards
+            let passed = cards.iter().filter_map(|met| {
+                let (mut passed, mut light) = (Met::clone(met), 0..PASSED_MAX);
+                passed.card.claims.retain(|claim| {
+                    let verdict = side.weigh(met.sender, &met.card, claim);
+                    verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some())
+                        && room.next().is_some()
+                });
+                (!passed.card.claims.is_empty()).then_some(passed)
+            });
+            passed.collect()
         });
         if !passed.is_empty() {
             more.extend(codec::encode(&passed).map(|bytes| (TAG, bytes)));
@@ -238,10 +248,11 @@ impl Inner {
     /// Returns the rival that weighs most for a key on a chain.
     fn rival(&self, key: PublicKeyHash, chain: ChainId) -> Option<Rival> {
         self.with_cards(|side, cards| {
-            let rivals = cards.iter().filter_map(|Met { sender, card }| {
+            let rivals = cards.iter().filter_map(|met| {
+                let claim = met.card.claim(key, Some(chain))?;
                 Some(Rival {
-                    verdict: side.verdict(*sender, card, (key, Some(chain)))?,
-                    address: card.address.clone(),
+                    verdict: side.verdict((met.sender, &met.card), claim, Some(chain))?,
+                    address: met.card.address.clone(),
                     key,
                 })
             });
@@ -301,7 +312,8 @@ impl Cluster {
     /// Returns the signatures on cards that may prove another signer, with the address of each sender.
     pub(crate) fn proofs(&self) -> Vec<(String, LastSigned)> {
         self.0.with_cards(|side, cards| {
-            let proofs = cards.iter().flat_map(|Met { sender, card }| {
+            let proofs = cards.iter().flat_map(|met| {
+                let Met { sender, card } = &**met;
                 let is_proof =
                     |claim: &&Claim| side.weigh(*sender, card, claim) == Some(Verdict::Disable);
                 let claims = card.claims.iter().filter(is_proof);

@@ -79,7 +79,7 @@ impl Collector for ClusterMetrics {
         let help = "Nodes of a lost cluster that may still sign with the keys of this one";
         let old_nodes = count(OldNode::all(&self.replica.state()).len());
         gauge(&mut encoder, "old_nodes", help, old_nodes)?;
-        let help = "Claims of other clusters that they sign with a key that is enabled here";
+        let help = "Enabled keys for which another cluster with a majority says that it signs too";
         let rivals = facts.rivals.iter().filter(|rival| rival.is_dangerous());
         gauge(&mut encoder, "rivals", help, count(rivals.count()))?;
         self.encode_backup(&mut encoder)?;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use raft_store::hello::Boot;
 use raft_store::identity::fingerprint_of;
 use raft_store::member::Fingerprint;
@@ -31,7 +32,7 @@ use crate::http_client::describe;
 
 /// How long a TLS handshake may take.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Too many handshakes are logged again only after this time without them.
+/// What strangers cause is logged once in this time.
 const QUIET_TIME: Duration = Duration::from_secs(60);
 /// The maximum number of connections of one member. It needs three, and more after timeouts. Also
 /// the maximum number of handshakes with one address of a member.
@@ -97,7 +98,8 @@ pub async fn serve(
     };
     let of_members = Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX);
     let of_strangers = Admission::new(STRANGERS_MAX, STRANGERS_MAX / 4);
-    let (mut connections, mut warned_at) = (JoinSet::new(), None);
+    let (crowded_at, failed_at) = (Mutex::default(), Arc::default());
+    let mut connections = JoinSet::new();
     loop {
         let (tcp, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -108,26 +110,35 @@ pub async fn serve(
             }
         };
         while connections.try_join_next().is_some() {}
-        let places = match acceptor.members.contains(address.ip()) {
+        let is_member = acceptor.members.contains(address.ip());
+        let places = match is_member {
             true => &of_members,
             false => &of_strangers,
         };
         let Ok(handshake) = places.admit(address.ip()) else {
-            if warned_at
-                .replace(Instant::now())
-                .is_none_or(|at| at.elapsed() > QUIET_TIME)
-            {
+            if is_due(&crowded_at) {
                 tracing::warn!(%address, "peer port: connection closed, too many handshakes");
             }
             continue;
         };
-        let acceptor = acceptor.clone();
+        let (acceptor, failed_at) = (acceptor.clone(), Arc::clone(&failed_at));
         connections.spawn(async move {
-            if let Err(error) = acceptor.serve(tcp, address.ip(), handshake).await {
+            if let Err(error) = acceptor.serve(tcp, address.ip(), handshake).await
+                && (is_member || is_due(&failed_at))
+            {
                 tracing::info!(%address, "peer connection: {}", describe(error.as_ref()));
             }
         });
     }
+}
+
+/// Returns whether a line may be logged again, and notes that.
+fn is_due(logged_at: &Mutex<Option<Instant>>) -> bool {
+    let mut logged_at = logged_at.lock();
+    logged_at.take_if(|at| at.elapsed() > QUIET_TIME);
+    let is_due = logged_at.is_none();
+    logged_at.get_or_insert_with(Instant::now);
+    is_due
 }
 
 /// Lets a node of another cluster send one request, and only what it may.

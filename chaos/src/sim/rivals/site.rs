@@ -103,14 +103,12 @@ pub(super) async fn commit(hosts: &Hosts, command: OperatorCommand) -> Ended {
         let proposal = async move { cluster.propose(command, deadline).await };
         match running.process.tasks().spawn(proposal).await {
             Ok(Ok(committed)) => {
-                return match committed.outcome {
-                    ApplyOutcome::Refused(refusal)
-                        if !matches!(refusal, Refusal::Generation { .. }) =>
-                    {
-                        Err(refusal.to_string())
-                    }
-                    _applied => Ok(()),
-                };
+                if let ApplyOutcome::Refused(refusal) = committed.outcome
+                    && !matches!(refusal, Refusal::Generation { .. })
+                {
+                    return Err(refusal.to_string());
+                }
+                return Ok(());
             }
             Ok(Err(_)) | Err(_) => sleep(ms(100)).await,
         }

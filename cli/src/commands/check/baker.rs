@@ -93,7 +93,9 @@ async fn keys(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>)
     let mut unknown = Vec::new();
     for key in &asked {
         if !is_enrolled(*key).await {
-            unknown.push(format!("Your baker asks for {key}, which is not enrolled. On a node, run:\n  quorate key add"));
+            unknown.push(format!(
+                "Your baker asks for {key}, which is not enrolled. On a node, run:\n  quorate check"
+            ));
         }
     }
     if !asked.is_empty() {

@@ -36,9 +36,7 @@ pub(super) async fn look(
     if status.me.is_none() {
         return Ok(());
     }
-    let mut rivals = status.rival_warnings();
-    rivals.retain(|text| !status.signing.reason.contains(text));
-    findings.add("no other cluster has shown your keys", Cost::Stake, rivals);
+    rivals(findings, status);
     let all = node.watermarks().await?.keys;
     let enabled: Vec<_> = all.iter().filter(|key| key.enrolled.enabled).collect();
     let hashes: Vec<_> = enabled.iter().map(|key| key.public_key_hash).collect();
@@ -106,6 +104,12 @@ fn outside(status: &Status) -> Option<String> {
         (false, Some(rival)) => format!("This node is in no cluster, and {rival}."),
         (false, None) => "This node is in no cluster. If it is your first, run:\n  quorate setup".to_owned(),
     })
+}
+
+fn rivals(findings: &mut Findings, status: &Status) {
+    let mut rivals = status.rival_warnings();
+    rivals.retain(|text| !status.signing.reason.contains(text));
+    findings.add("no other cluster has shown your keys", Cost::Stake, rivals);
 }
 
 fn backups(findings: &mut Findings, machine: &Machine, status: &Status) {
@@ -266,7 +270,9 @@ async fn bakers_keys(
             .find(|key| key.public_key_hash == hash)
             .map(|key| &key.enrolled)
         {
-            _ if rival.is_some_and(|it| status.rival_warnings().contains(&it.to_string())) => continue,
+            _ if rival.is_some_and(|it| status.rival_warnings().contains(&it.to_string())) => {
+                continue;
+            }
             _ if let Some(rival) = rival => format!("is not enabled here: {rival}."),
             None => "is not enrolled. Run here:\n  quorate key add".to_owned(),
             Some(policy) if !policy.enabled => {

@@ -3,15 +3,18 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
-use node::admin::{AdminClient, EXPORT_FORMAT, Status, WatermarkExport, duration};
+use node::admin::{
+    AdminClient, EXPORT_FORMAT, Status, WatermarkExport, check_no_token_has, duration,
+};
 use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use raft_store::command::{Enrollment, OperatorCommand};
+use raft_store::lost_cluster::LostCluster;
 use raft_store::member::Member;
 use raft_store::replica::system_clock;
-use raft_store::state::Chains;
+use raft_store::state::{Chains, SignatureMode};
 use tezos::{ChainId, Level};
 
 use crate::commands::args::chain_and_first_level;
@@ -78,6 +81,14 @@ impl Args {
         // Again, because the old nodes may have signed until now.
         let (first, reports) = (self.first_levels().await?, node.keys().await?);
         let enrollments = old.enrollments(first.clone())?;
+        for key in enrollments
+            .iter()
+            .filter(|it| it.policy.signatures == SignatureMode::Deterministic)
+        {
+            let hash = key.public_key.hash();
+            check_no_token_has(hash, &node.key_status(&[hash]).await?)
+                .map_err(ExitError::failed)?;
+        }
         let mut signed = Vec::new();
         for hash in old.keys.keys().copied() {
             if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
@@ -184,7 +195,7 @@ pub(in crate::commands) fn check_new(status: &Status, old: &OldCluster) -> Resul
 }
 
 /// Checks that no majority of the disks survived, and that no node at an old address has the keys. The node with this
-/// status and its cluster do not count.
+/// status and its new cluster do not count.
 pub(in crate::commands) async fn check_off(
     old: &OldCluster,
     status: &Status,
@@ -196,27 +207,33 @@ pub(in crate::commands) async fn check_off(
              replace the others with `quorate cluster replace`"
         )));
     }
-    let nodes = old.lost.values().flat_map(|lost| &lost.nodes);
-    let found =
-        nodes.map(async |(id, node)| (*id, &node.member, card_at(&node.member.address).await));
+    let nodes = old.lost.values().flat_map(LostCluster::missing);
+    let found = nodes.map(async |(id, node)| (id, node, card_at(&node.address).await));
     for (id, node, found) in join_all(found).await {
         let Some((key, card)) = found else {
             continue;
         };
         let card = card.unwrap_or_default();
-        let is_ours = card.cluster.is_some() && card.cluster.map(hex::encode) == status.cluster_id;
+        // A node that is about to leave the old cluster asks too.
+        let new = status.cluster_id.as_ref().filter(|id| **id != old.id);
+        let is_ours = status.member.ends_with(&key.to_string())
+            || new.is_some() && card.cluster.map(hex::encode).as_ref() == new;
         if is_ours || !card.stopped.is_empty() {
             continue;
         }
         let mut claims = card.claims.iter();
         let claim = claims.find(|claim| claim.enabled && old.keys.contains_key(&claim.key));
-        let what = match claim {
-            _ if old.voters.values().any(|voter| voter.fingerprint == key) => {
-                format!("{} of the old cluster is running", name(id, node))
-            }
-            Some(claim) => format!(
-                "the node at {} is in another cluster that has {}",
-                node.address, claim.key
+        let (what, foreign) = match claim {
+            _ if old.voters.values().any(|voter| voter.fingerprint == key) => (
+                format!("{} of the old cluster is running", name(id, node)),
+                "",
+            ),
+            Some(claim) => (
+                format!(
+                    "the node at {} is in another cluster that has {}",
+                    node.address, claim.key
+                ),
+                ". If that address is no longer yours, block it",
             ),
             None => continue,
         };
@@ -224,7 +241,7 @@ pub(in crate::commands) async fn check_off(
             true => "switch it off permanently, then try again",
             false => "that cluster works, so run `quorate invite` there to add this machine",
         };
-        return Err(ExitError::failed(format!("{what}; {next}")));
+        return Err(ExitError::failed(format!("{what}; {next}{foreign}")));
     }
     Ok(())
 }

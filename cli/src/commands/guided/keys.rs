@@ -1,9 +1,9 @@
 //! `quorate key add` and `quorate key send`, whose steps `quorate setup` shares.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use node::admin::Status;
 use node::exit::ExitError;
 use node::invitation::short;
 use node::octez_node::OctezNode;
@@ -13,18 +13,15 @@ use tezos::{PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
 use super::baker::{self, Baker, other_signer};
-use super::requests;
 use super::secrets::Secrets;
 use super::talk::{self, and, number};
+use super::{recover, requests};
 use crate::commands::args::item;
 use crate::commands::key::check::print_missing;
 use crate::commands::key::enroll::MARGIN;
 use crate::commands::machine::{Machine, run};
 use crate::commands::output::note;
 use crate::commands::wallets::Wallet;
-
-/// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
-const LISTENING: Duration = Duration::from_secs(2);
 
 const IS_OFF: &str = "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";
 
@@ -46,14 +43,23 @@ pub(in crate::commands) struct Add {
     /// Say yes: no other signer uses the key, and the other machines are yours
     #[arg(long)]
     pub(super) yes: bool,
+    /// Whether a person has said that the node of another cluster is a stranger.
+    #[arg(skip)]
+    is_overruled: Cell<bool>,
 }
 
 impl Add {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         let reports = machine.node()?.keys().await?;
-        if machine.node()?.status().await?.me.is_none() {
+        let status = machine.node()?.status().await?;
+        if status.me.is_none() {
             return Err(ExitError::failed(
                 "this node is in no cluster. `quorate check` says what to do.",
+            ));
+        }
+        if status.keys.is_empty() && !recover::exports(machine).is_empty() {
+            return Err(ExitError::failed(
+                "a recovery is not complete. To continue it, run: quorate setup",
             ));
         }
         let chain = self.chain(machine).await?;
@@ -95,15 +101,9 @@ impl Add {
         machine: &Machine,
         keys: &[PublicKeyHash],
     ) -> Result<(), ExitError> {
-        let find = |status: &Status| {
-            status
-                .rivals
-                .iter()
-                .find(|it| keys.contains(&it.key))
-                .cloned()
-        };
-        let has_heard = |status: &Status| status.me.is_some() || find(status).is_some();
-        let Some(rival) = find(&machine.status_when(LISTENING, has_heard).await?) else {
+        let mut rivals = machine.node()?.status().await?.rivals.into_iter();
+        let Some(rival) = rivals.find(|it| keys.contains(&it.key) && !self.is_overruled.get())
+        else {
             return Ok(());
         };
         let refused = format!("no key was enrolled, because {rival}.");
@@ -112,7 +112,9 @@ impl Add {
         }
         note(&format!("\nWARNING: {rival}."));
         let question = "Two clusters with one key get you slashed. Is that node NOT yours?";
-        talk::require(question, false, &refused).await
+        talk::require(question, false, &refused).await?;
+        self.is_overruled.set(true);
+        Ok(())
     }
 
     /// Returns whether the chain and the operator both say that no other signer uses the keys.
@@ -170,6 +172,7 @@ impl Add {
         if let Some(other) = other_signer(chain, &baker.hashes(), self.yes).await? {
             return Err(not_enrolled(&other));
         }
+        self.check_rivals(machine, &baker.hashes()).await?;
         let (id, head) = chain.head().await?;
         let first = head.get().saturating_add(MARGIN);
         machine.found_cluster().await?;

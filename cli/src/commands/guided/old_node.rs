@@ -22,6 +22,7 @@ pub(super) async fn give_up(
     }
     if let Ok(status) = machine.status().await
         && status.nodes.len() > 1
+        && !status.has_given_way()
         && let Some(may_fail) = status.may_fail
     {
         let name = status.own_name();
@@ -51,7 +52,7 @@ pub(super) async fn is_member_with(
     {
         return Ok(true);
     }
-    if status.may_fail.is_none() {
+    if status.may_fail.is_none() || status.has_given_way() {
         return Ok(false);
     }
     let (name, (keys, _)) = (status.own_name(), keys::enabled(machine).await?);
@@ -62,7 +63,9 @@ pub(super) async fn is_member_with(
         .map(|node| &node.name)
         .collect();
     let next = match (others.as_slice(), keys.first()) {
-        ([first, .., last], _) => format!("on {first} first: quorate cluster remove {name} {last}"),
+        ([first, .., last], _) if status.rivals.is_empty() => {
+            format!("on {first} first: quorate cluster remove {name} {last}")
+        }
         (_, Some(key)) => format!("here first: quorate key disable {key}"),
         (_, None) => return Ok(false),
     };

@@ -18,7 +18,7 @@ use super::talk::{self, and};
 use crate::commands::cluster::recover::{check_off, read_each};
 use crate::commands::machine::{Machine, run};
 use crate::commands::output::note;
-use crate::recovery::OldCluster;
+use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 
 const DIR: &str = "recovering";
 
@@ -66,6 +66,7 @@ pub(super) async fn leave(
             }
         }
         check_off(&old, status).await?;
+        check_levels(&old, &chain).await?;
         check_silent(&chain, &keys, false).await
     };
     check_lost().await?;
@@ -89,6 +90,20 @@ pub(super) async fn leave(
         .arg(data_dir))?;
     machine.create(&[]).await?;
     Ok(chain)
+}
+
+/// Checks that this octez-node is enough to find the first levels.
+pub(super) async fn check_levels(old: &OldCluster, chain: &OctezNode) -> Result<(), ExitError> {
+    let first = FirstLevels {
+        heads: [chain.head().await?].into(),
+        given: Vec::new(),
+        margin: MARGIN,
+    };
+    old.enrollments(first).map(drop).map_err(|error| {
+        ExitError::failed(format!(
+            "{UNCHANGED} This needs `quorate cluster recover`, see by-hand.md:\n{error}"
+        ))
+    })
 }
 
 /// Refuses to continue with a shared key. One machine would need all of it, and would send it to the next ones.

@@ -1,6 +1,7 @@
 //! `quorate setup`: from a new machine to a cluster of three, and on from wherever that was interrupted.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
 use node::invitation::short;
@@ -34,6 +35,9 @@ pub(in crate::commands) struct Setup {
     #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
     backup: Vec<PathBuf>,
 }
+
+/// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
+const LISTENING: Duration = Duration::from_secs(2);
 
 /// The answers about the baker.
 type Answers = (OctezNode, Baker);
@@ -70,14 +74,19 @@ impl Setup {
         }
         let mut backups = self.backup.as_slice();
         if status.me.is_none() {
-            recover::remember(machine, std::mem::take(&mut backups))?;
+            machine
+                .status_when(LISTENING, |status| !status.rivals.is_empty())
+                .await?;
         } else if !status.bootstrap_on.is_empty() {
             return Err(ExitError::failed(status.summary()));
         } else if status.may_fail.is_none() && status.nodes.len() > 1 {
             let chain = recover::leave(machine, &self.add, &status, backups).await?;
             recover::enroll(machine, &chain, std::mem::take(&mut backups)).await?;
-        } else if status.nodes.len() > 1 {
+        } else if status.nodes.len() > 1 && !status.keys.is_empty() {
             recover::close(machine)?; // the others came back in time
+        }
+        if status.keys.is_empty() {
+            recover::remember(machine, std::mem::take(&mut backups))?;
         }
         let waiting = self.begin_to_sign(machine, answers, backups).await?;
         machine.found_cluster().await?;
@@ -276,6 +285,8 @@ impl Setup {
             lost.retain(|key| reports.enrolled(*key).is_none_or(|key| !key.enabled));
             recover::ask_off("the old nodes", add.yes).await?;
             recover::check_silent(&chain, &lost, add.yes).await?;
+            recover::check_levels(&old, &chain).await?;
+            add.check_rivals(machine, &lost).await?;
             recover::enroll(machine, &chain, backups).await?;
             for key in baker.hashes().iter().filter(|key| !lost.contains(key)) {
                 note(&format!(

@@ -16,13 +16,10 @@ use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
 use super::card::{Claim, LastSigned};
-use crate::cluster::{Cluster, Inner};
+use crate::cluster::{Cluster, Inner, some};
 
 /// The tag of the last signatures in a hello.
 const TAG: u8 = 7;
-
-/// The maximum number of signatures in one hello. More of them take turns.
-const SHARED_MAX: usize = 16;
 
 /// How often the file is written.
 const MINUTE: Duration = Duration::from_secs(60);
@@ -60,12 +57,19 @@ impl Memory {
                 File::default()
             })
         });
-        let (file, mut memory): (File, _) = (file.unwrap_or_default(), Self::default());
-        memory.called_minutes.extend(file.called_minutes);
-        for noted in file.signed {
-            memory.note(noted);
-        }
+        let mut memory = Self::default();
+        memory.merge(file.unwrap_or_default());
         memory
+    }
+
+    fn merge(&mut self, other: File) {
+        for (node, minutes) in other.called_minutes {
+            let known = self.called_minutes.entry(node).or_default();
+            *known = minutes.max(*known);
+        }
+        for noted in other.signed {
+            self.note(noted);
+        }
     }
 
     /// Keeps a signature if it is the last one. Returns whether it is the first of its era.
@@ -132,6 +136,7 @@ impl File {
 pub(in crate::cluster) async fn keep(inner: Arc<Inner>) {
     let memory = &inner.rivals.memory;
     let (mut written, mut minute) = (memory.lock().file(), Instant::now());
+    let mut has_failed = false;
     loop {
         sleep(inner.times.hello_interval).await;
         let is_due = minute.elapsed() >= MINUTE;
@@ -140,48 +145,47 @@ pub(in crate::cluster) async fn keep(inner: Arc<Inner>) {
             memory.lock().count_minute();
         }
         let file = memory.lock().file();
-        if file != written && (is_due || file.eras() != written.eras()) {
-            inner.store_last_signed();
-            written = file;
+        if is_due && (has_failed || file != written) || file.eras() != written.eras() {
+            (has_failed, written) = (!inner.store_last_signed(), file);
         }
     }
 }
 
 impl Inner {
-    pub(in crate::cluster) fn store_last_signed(&self) {
+    /// Returns whether the file is up to date.
+    pub(in crate::cluster) fn store_last_signed(&self) -> bool {
         let file = self.rivals.memory.lock().file();
-        let bytes = serde_json::to_vec(&file).unwrap_or_default();
-        if file != File::default()
-            && let Err(error) = run_blocking(|| self.data_dir.store_last_signed(&bytes))
-        {
-            tracing::warn!(%error, "cannot store the last signatures");
-        }
+        let store =
+            || run_blocking(|| self.data_dir.store_last_signed(&serde_json::to_vec(&file)?));
+        file == File::default()
+            || store()
+                .inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures"))
+                .is_ok()
     }
 
-    /// Adds the signatures whose turn it is to a hello.
+    /// Adds the part of the file whose turn it is to a hello. So a new member does not begin the 30 days again.
     pub(super) fn add_last_signed(&self, more: &mut BTreeMap<u8, Vec<u8>>) {
         let turn = usize::try_from((self.clock)().as_secs()).unwrap_or_default();
-        let all = &self.rivals.memory.lock().signed;
-        if let Some(first) = turn.wrapping_mul(SHARED_MAX).checked_rem(all.len()) {
-            let some = all
-                .values()
-                .cycle()
-                .skip(first)
-                .take(SHARED_MAX.min(all.len()));
-            let some: Vec<_> = some.map(|(_, noted)| noted).collect();
-            more.extend(codec::encode(&some).map(|bytes| (TAG, bytes)));
-        }
+        let memory = self.rivals.memory.lock();
+        let part = File {
+            signed: some(memory.signed.values(), turn)
+                .map(|(_, noted)| noted.clone())
+                .collect(),
+            called_minutes: some(memory.called_minutes.iter(), turn)
+                .map(|(node, minutes)| (node.clone(), *minutes))
+                .collect(),
+        };
+        more.extend(codec::encode(&part).map(|bytes| (TAG, bytes)));
     }
 
-    /// Takes the signatures from the hello of a trusted peer.
+    /// Takes that part from the hello of a trusted peer.
     pub(in crate::cluster) fn take_last_signed(&self, hello: &Hello) {
-        let shared = hello
+        if let Some(part) = hello
             .more
             .get(&TAG)
-            .and_then(|bytes| codec::decode::<Vec<Noted>>(bytes).ok());
-        let mut memory = self.rivals.memory.lock();
-        for noted in shared.into_iter().flatten().take(SHARED_MAX) {
-            memory.note(noted);
+            .and_then(|bytes| codec::decode(bytes).ok())
+        {
+            self.rivals.memory.lock().merge(part);
         }
     }
 }

@@ -4,17 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use raft_store::state::KEYS_MAX;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
-use super::{Met, OldNode, Verdict};
+use super::{OldNode, Verdict};
 use crate::cluster::Cluster;
 use crate::invitation::short;
 use crate::reply::Failed;
-
-/// The maximum number of rivals in a report.
-const SHOWN_MAX: usize = 8;
 
 /// A verdict is logged again only after this time without it.
 const QUIET_TIME: Duration = Duration::from_secs(600);
@@ -48,7 +46,7 @@ impl fmt::Display for Rival {
             ),
             Verdict::Elsewhere => write!(
                 out,
-                "the cluster of the node at {at} signs with {key}. To add this machine to it, run `quorate invite` there"
+                "the cluster of the node at {at} signs with {key}, so your baker must use that one. If it needs this machine, run `quorate invite` there"
             ),
             Verdict::Warn | Verdict::Page => write!(
                 out,
@@ -62,7 +60,7 @@ impl fmt::Display for Rival {
             ),
             Verdict::Wait => write!(
                 out,
-                "the node at {at} signs with {key} apart from this cluster, with an old disk. Nothing is signed here \
+                "the node at {at} signs with {key} apart from this cluster. Nothing is signed here \
                  until you switch it off"
             ),
             Verdict::Close => write!(
@@ -81,18 +79,18 @@ impl From<Rival> for Failed {
 }
 
 impl Cluster {
-    /// Returns the nodes of other clusters that say they have a key. The first one weighs most.
+    /// Returns the rival that weighs most for each key, the heaviest first.
     pub fn rivals(&self) -> Vec<Rival> {
         let all: BTreeSet<Rival> = self.0.with_cards(|side, cards| {
             let claims = cards
                 .iter()
                 .flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
-            let rivals = claims.filter_map(|(Met { sender, card }, claim)| {
-                let verdict = side.weigh(*sender, card, claim)?;
+            let rivals = claims.filter_map(|(met, claim)| {
+                let verdict = side.weigh(met.sender, &met.card, claim)?;
                 // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
                 let passes = verdict == Verdict::Close
-                    || verdict == Verdict::Disable && card.cluster == side.cluster;
-                let (key, address) = (claim.key, card.address.clone());
+                    || verdict == Verdict::Disable && met.card.cluster == side.cluster;
+                let (key, address) = (claim.key, met.card.address.clone());
                 (!passes).then_some(Rival {
                     verdict,
                     key,
@@ -101,7 +99,10 @@ impl Cluster {
             });
             rivals.collect()
         });
-        all.into_iter().rev().take(SHOWN_MAX).collect()
+        let (all, mut keys) = (all.into_iter().rev(), BTreeSet::new());
+        all.filter(|rival| keys.insert(rival.key))
+            .take(KEYS_MAX)
+            .collect()
     }
 
     /// Returns the nodes of lost clusters that may still sign.

@@ -21,15 +21,18 @@ use raft_store::command::OperatorCommand;
 use raft_store::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
 use raft_store::member::Fingerprint;
 use raft_store::mutant::{self, Mutant};
-use raft_store::state::{Chains, EnrolledKey, NodeStatus, State};
+use raft_store::state::{EnrolledKey, NodeStatus, State};
 use serde::{Deserialize, Serialize};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 
 use super::card::{Card, Claim, LastSigned, chains};
 
-/// The maximum number of signatures to verify on one card.
-const VERIFIED_MAX: usize = 4;
+/// After this number of forged signatures on a card, the others are not verified.
+const FORGED_MAX: usize = 4;
+
+/// The number of claims for other keys and chains that a card keeps, while this cluster has an enabled key.
+const UNKNOWN_MAX: usize = 64;
 
 /// A lost cluster gets no further nodes from cards when it has this number.
 const LOST_NODES_MAX: usize = 64;
@@ -112,14 +115,14 @@ impl Side<'_> {
         })
     }
 
-    /// Decides about one key on one chain. The signatures on the card must be [verified](Self::verify).
+    /// Decides about a claim on one chain. The card must be [verified](Self::verify).
     pub(super) fn verdict(
         &self,
-        sender: Fingerprint,
-        card: &Card,
-        (hash, chain): (PublicKeyHash, Option<ChainId>),
+        (sender, card): (Fingerprint, &Card),
+        theirs: &Claim,
+        chain: Option<ChainId>,
     ) -> Option<Verdict> {
-        let theirs = card.claim(hash, chain)?;
+        let hash = theirs.key;
         let is_same_cluster = card.cluster == self.cluster;
         // Two members that know each other find an old disk with their hellos.
         let lists_me = card.members.values().any(|it| it.fingerprint == self.me);
@@ -130,14 +133,22 @@ impl Side<'_> {
         let key = self.state.keys.get(&hash);
         let ours = key.and_then(|key| Claim::of(hash, key, chain));
         let (lost, has_stopped) = (self.lost(sender), !card.stopped.is_empty());
-        let will_stop = lost.is_some_and(|(_, lost)| !lost.orders.is_empty());
+        let mut orders = lost.iter().flat_map(|(_, lost)| lost.orders.keys());
+        let will_stop = orders.any(|key| card.claims.iter().any(|claim| claim.key == *key));
         let has_majority = !card.majority.is_empty() && card.majority.is_disjoint(&self.trusted);
         let is_open = |(chain, level)| self.is_open((hash, chain, level));
         if lost.is_some() && has_stopped && theirs.chain.zip(theirs.highest).is_some_and(is_open) {
             return Some(Verdict::Close);
         }
         if !will_stop && self.is_proof(theirs) {
-            return Some(Verdict::Disable);
+            // An old signature for an unused chain must not stop the one on which the key signs.
+            let is_unused = ours.as_ref().is_some_and(|ours| ours.highest.is_none())
+                && key.is_some_and(|key| !key.watermarks.is_empty());
+            return Some(if is_unused {
+                Verdict::Wait
+            } else {
+                Verdict::Disable
+            });
         }
         // Without a majority, a node of this cluster is only behind.
         if has_stopped || !theirs.enabled || is_same_cluster && !has_majority {
@@ -161,25 +172,43 @@ impl Side<'_> {
 
     /// Returns the verdict that weighs most for a claim.
     pub(super) fn weigh(&self, sender: Fingerprint, card: &Card, claim: &Claim) -> Option<Verdict> {
-        let on = match (claim.chain, self.state.keys.get(&claim.key)) {
-            (None, Some(key)) => chains(key),
-            (chain, _) => [chain].into(),
-        };
-        let verdicts = on.into_iter();
-        verdicts
-            .filter_map(|chain| self.verdict(sender, card, (claim.key, chain)))
-            .max()
+        let key = self
+            .state
+            .keys
+            .get(&claim.key)
+            .filter(|_| claim.chain.is_none());
+        let ours = key.into_iter().flat_map(chains);
+        let ours = ours.filter(|chain| card.claim(claim.key, *chain) == Some(claim));
+        let verdicts = ours
+            .chain([claim.chain])
+            .map(|chain| self.verdict((sender, card), claim, chain));
+        verdicts.max().flatten()
     }
 
-    /// Removes the signatures that prove nothing from a card.
-    pub(super) fn verify(&self, card: &mut Card) {
-        let mut turns = 0..VERIFIED_MAX;
-        for claim in &mut card.claims {
+    /// Removes from a card the signatures that prove nothing, and what would only cost time.
+    pub(super) fn verify(&self, sender: Fingerprint, card: &mut Card) {
+        let signs = self.state.keys.values().any(|key| key.enabled);
+        let is_whole = !signs || self.lost(sender).is_some();
+        let (mut unknown, mut forged) = (0..UNKNOWN_MAX, 0..FORGED_MAX);
+        let mut seen = BTreeSet::new();
+        card.orders.clear();
+        card.claims.retain_mut(|claim| {
             let key = self.state.keys.get(&claim.key);
-            let counts = self.is_proof(claim) && turns.next().is_some();
-            let last = claim.last.take().filter(|_| counts);
-            claim.last = last.filter(|last| key.is_some_and(|key| is_signed(key, last)));
-        }
+            if !seen.insert((claim.key, claim.chain)) {
+                return false;
+            }
+            let counts = self.is_proof(claim) && !forged.is_empty();
+            claim.last = claim.last.take().filter(|last| {
+                let is_valid = counts && key.is_some_and(|key| is_signed(key, last));
+                if counts && !is_valid {
+                    forged.next();
+                }
+                is_valid
+            });
+            let is_ours =
+                key.is_some_and(|key| claim.chain.is_none() || chains(key).contains(&claim.chain));
+            is_whole || is_ours || unknown.next().is_some()
+        });
     }
 
     fn is_proof(&self, claim: &Claim) -> bool {
@@ -233,12 +262,8 @@ fn newer(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
     let message = last.message().filter(|_| key.enabled)?;
     let (chain, level) = (message.chain(), message.level_round().level);
     let highest = key.highest(chain).map(|highest| highest.level);
-    // The first level for all chains says nothing about one that the key does not use.
-    let is_unused = matches!(key.policy.chains, Chains::Any { .. })
-        && highest.is_none()
-        && !key.watermarks.is_empty();
     let is_recent = level >= key.policy.chains.first_level(chain)? && Some(level) >= highest;
-    (is_recent && !is_unused && !key.may_have_signed(&message)).then_some(message)
+    (is_recent && !key.may_have_signed(&message)).then_some(message)
 }
 
 fn is_signed(key: &EnrolledKey, last: &LastSigned) -> bool {

@@ -2,7 +2,7 @@
 
 use raft_store::command::Edit;
 use raft_store::member::Member;
-use raft_store::state::{HighWatermark, WatermarkState};
+use raft_store::state::{Chains, HighWatermark, WatermarkState};
 use tezos::{Curve, Digest, SecretKey};
 
 use super::*;
@@ -125,7 +125,7 @@ impl<'a> One<'a> {
 }
 
 fn hears(side: &Side<'_>, mut card: Card) -> Option<Verdict> {
-    side.verify(&mut card);
+    side.verify(card.members[&1].fingerprint, &mut card);
     side.weigh(card.members[&1].fingerprint, &card, &card.claims[0])
 }
 
@@ -216,7 +216,41 @@ fn an_old_signature_of_an_unused_chain_disables_nothing() {
     ours.key()
         .watermarks
         .insert((ChainId([1; 4]), Kind::Attestation), watermark);
-    assert_eq!(ours.hears(card), Some(Verdict::GiveWay));
+    assert_eq!(ours.hears(card), Some(Verdict::Wait));
+}
+
+#[test]
+fn a_card_keeps_all_proofs_and_few_foreign_claims() {
+    let keys = [(); 10].map(|()| secret());
+    let (mut ours, mut card) = (One::new(OURS, &keys[0], 10), Card::default());
+    for key in &keys {
+        ours.state.keys.extend(One::new(OURS, key, 10).state.keys);
+        card.claims
+            .extend(One::new(THEIRS, key, 1).signed(20).card().claims);
+    }
+    let foreign = (0..1000_u32).map(|number| Claim {
+        chain: Some(ChainId(number.to_be_bytes())),
+        ..card.claims[0].clone()
+    });
+    card.claims = [foreign.collect(), card.claims.clone(), card.claims.clone()].concat();
+    ours.side().verify(member(THEIRS).fingerprint, &mut card);
+    assert_eq!(card.claims.len(), UNKNOWN_MAX + 10);
+    assert_eq!(
+        card.claims.iter().filter(|it| it.last.is_some()).count(),
+        10
+    );
+}
+
+#[test]
+fn an_order_of_an_unknown_key_excuses_no_signature_r12() {
+    let (key, later) = (secret(), secret());
+    let mut ours = One::new(OURS, &key, 10);
+    ours.state.lost_clusters = One::new(OURS, &later, 10)
+        .recovered(true)
+        .state
+        .lost_clusters;
+    let card = One::new(THEIRS, &key, 1).signed(21).card();
+    assert_eq!(ours.hears(card), Some(Verdict::Disable));
 }
 
 #[test]
