@@ -26,6 +26,8 @@ enum Command {
     Run(crate::real::Args),
     /// Like `run`, again and again with new seeds
     Long(crate::real::LongArgs),
+    /// Do ordinary things to real machines in a random order, and look for a second signature
+    Operator(crate::operator::Args),
     /// Measure how fast three real nodes sign, beside the limit of this machine
     Bench(crate::bench::Args),
     /// Mount a file system that loses unsynced writes on command
@@ -46,6 +48,7 @@ impl Cli {
         match self.command {
             Command::Run(args) => crate::real::run(&args),
             Command::Long(args) => crate::real::long(&args),
+            Command::Operator(args) => crate::operator::run(&args),
             Command::Bench(args) => crate::bench::run(&args),
             Command::Lossyfs(args) => lossyfs::cli::run(&args),
             Command::Mutants => mutants(),

@@ -8,6 +8,7 @@ pub mod convert;
 mod documents;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+pub mod operator;
 pub mod real;
 pub mod report;
 pub mod results;

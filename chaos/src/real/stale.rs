@@ -18,16 +18,16 @@ const NODE: &str = "quorate";
 
 /// The directory of this run. Dropping it removes the directory.
 #[derive(Debug)]
-pub(super) struct Scratch(PathBuf);
+pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
     /// Returns the directory for this process, without creating it.
-    pub(super) fn of_this_process(out: &Path) -> Self {
+    pub(crate) fn of_this_process(out: &Path) -> Self {
         Self(out.join(format!("{PREFIX}{}", std::process::id())))
     }
 
     /// Returns the path.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 }
@@ -40,7 +40,7 @@ impl Drop for Scratch {
 }
 
 /// Removes the files of interrupted runs. If that fails, they only take space.
-pub(super) fn sweep(out: &Path) {
+pub(crate) fn sweep(out: &Path) {
     for directory in stale(out, PREFIX, THIS_PROGRAM) {
         match remove(&directory) {
             Ok(0) => screen::note(&format!(

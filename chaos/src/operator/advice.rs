@@ -1,0 +1,276 @@
+//! Follows the advice that the commands print. At the end of a run, that must lead to signatures.
+
+use std::{io, thread};
+
+use super::command::{self, Said};
+use super::machine::{Machine, named_in};
+use super::person::Person;
+use super::view::{list, text};
+
+/// How often the operator asks for advice at the end.
+const ROUNDS: usize = 8;
+
+/// What a text can advise, from the mildest to the most drastic.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Advice {
+    Start,
+    UpdateBalancer,
+    SendKey,
+    Enable,
+    AddKey,
+    Setup,
+    SetupBackup,
+    /// Run `invite` on this machine, or on any that works.
+    Invite(Option<u8>),
+    SwitchOff(u8),
+    Forget,
+}
+
+/// Returns the advice in a text, in its order.
+fn advice_in(text: &str) -> Vec<Advice> {
+    // The reasons for old requests stay for a day.
+    let parts = text
+        .split("\n\n")
+        .filter(|part| !part.contains("A request got no signature"));
+    let mut all = Vec::new();
+    for part in parts {
+        let part = part.split_whitespace().collect::<Vec<_>>().join(" ");
+        let starts = part.match_indices([' ', '`', '/']).map(|(place, _)| place);
+        all.extend(starts.filter_map(|place| advice_at(part.split_at(place))));
+    }
+    all
+}
+
+/// Returns the advice that begins after the first character of `rest`.
+fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
+    let named = || named_in(before).last();
+    let begins = |words: &[&str]| {
+        words
+            .iter()
+            .any(|it| rest.get(1..).is_some_and(|rest| rest.starts_with(it)))
+    };
+    Some(match () {
+        () if begins(&["quorate node"]) => Advice::Start,
+        () if begins(&["haproxy.cfg"]) => Advice::UpdateBalancer,
+        () if begins(&["quorate key send", "quorate key split"]) => Advice::SendKey,
+        () if begins(&["quorate key enable"]) => Advice::Enable,
+        () if begins(&["quorate key add", "quorate key enroll"]) => Advice::AddKey,
+        () if begins(&["quorate setup --backup", "\"Two nodes are lost\""]) => Advice::SetupBackup,
+        () if begins(&["quorate setup"]) => Advice::Setup,
+        () if begins(&["quorate invite` there"]) => Advice::Invite(named()),
+        () if begins(&["quorate invite"]) => Advice::Invite(None),
+        () if begins(&["switch it off", "switch that one off"]) => Advice::SwitchOff(named()?),
+        () if begins(&["quorate cluster forget"]) => Advice::Forget,
+        () => return None,
+    })
+}
+
+fn check(machine: &Machine) -> io::Result<Option<Said>> {
+    let is_installed = machine.config().exists() && !machine.state().is_off;
+    is_installed
+        .then(|| command::script(&machine.line("check")))
+        .transpose()
+}
+
+impl Person<'_> {
+    /// Returns the advice of the last error, then that of `quorate check`.
+    fn advice(&mut self, machine: &Machine, checked: Option<Said>) -> Vec<Advice> {
+        let mut text = self.errors.remove(&machine.number).unwrap_or_default();
+        if let Some(said) = checked {
+            self.read(machine, "check", &said);
+            self.errors.remove(&machine.number);
+            text = format!("{text}\n\n{}", said.text);
+        }
+        let off = self.lab.machines.iter().filter(|it| it.state().is_off);
+        let done: Vec<_> = off.map(|it| Advice::SwitchOff(it.number)).collect();
+        advice_in(&text)
+            .into_iter()
+            .filter(|it| !done.contains(it))
+            .collect()
+    }
+
+    pub(super) fn follow_first_advice(&mut self, machine: &Machine) -> io::Result<()> {
+        let advice = self.advice(machine, check(machine)?);
+        advice
+            .first()
+            .map_or(Ok(()), |first| self.follow(machine, *first))
+    }
+
+    fn follow(&mut self, machine: &Machine, advice: Advice) -> io::Result<()> {
+        let (lab, backup) = (self.lab, self.safe.backup(u64::MAX));
+        lab.note(&format!(
+            "m{} follows the advice {advice:?}",
+            machine.number
+        ));
+        let key = lab.key.public_key().hash();
+        let words = match advice {
+            Advice::Start => return machine.start(),
+            Advice::UpdateBalancer => return self.update_balancer(machine),
+            Advice::SwitchOff(other) => {
+                return lab.machine(other).map_or(Ok(()), |it| it.power(false));
+            }
+            Advice::SendKey if lab.is_shared => return self.split_again(machine),
+            Advice::AddKey if lab.is_shared => return self.enroll_shared(machine, None),
+            Advice::SetupBackup if lab.is_shared => return self.recover_shared(&backup),
+            Advice::Setup => return self.setup(machine),
+            Advice::SetupBackup => return self.setup_from(machine, &backup),
+            Advice::Invite(there) => return self.invite_missing(machine, there),
+            Advice::Forget => return self.forget(machine),
+            Advice::SendKey => "key send".to_owned(),
+            Advice::Enable => format!("key enable {key}"),
+            Advice::AddKey => format!("key add --baker {key} --secret-key-file safe/secret"),
+        };
+        self.run(machine, &format!("{words} --yes")).map(drop)
+    }
+
+    /// Erases all old nodes, and recovers on three new ones.
+    fn recover_shared(&mut self, backup: &str) -> io::Result<()> {
+        let lab = self.lab;
+        lab.machines
+            .iter()
+            .try_for_each(|machine| self.erase(machine))?;
+        match lab.machines.as_slice() {
+            [first, second, third, ..] => {
+                self.install_shared(first, &[second, third], Some(backup))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs `invite` "on a node that works", and its line on the machines that this cluster misses.
+    fn invite_missing(&mut self, advised: &Machine, there: Option<u8>) -> io::Result<()> {
+        let lab = self.lab;
+        lab.look();
+        let member = there.or_else(|| {
+            let judge = lab.judge.lock();
+            let works = judge.views.values().filter(|view| view.has_majority);
+            let works = works.max_by_key(|view| {
+                (
+                    judge.signs_from(view).is_some(),
+                    view.node.machine == advised.number,
+                )
+            });
+            works.map(|view| view.node.machine)
+        });
+        let member = member.and_then(|it| lab.machine(it)).unwrap_or(advised);
+        let status = member.status();
+        let nodes = list(&status, "/nodes");
+        let missing = nodes.iter().filter(|node| text(node, "/role") == "unknown");
+        let missing: Vec<_> = missing
+            .flat_map(|node| named_in(text(node, "/address")))
+            .collect();
+        let is_guest = |it: &&Machine| {
+            it.number != member.number && (nodes.len() == 1 || missing.contains(&it.number))
+        };
+        let mut guests: Vec<_> = lab.machines.iter().filter(is_guest).collect();
+        guests.sort_by_key(|guest| guest.number != advised.number);
+        guests.truncate(2);
+        guests.iter().try_for_each(|guest| guest.power(true))?;
+        self.invite(member, &guests)
+    }
+
+    /// Connects everything, and follows the advice until the baker gets signatures through HAProxy.
+    pub(super) fn repair(&mut self) -> io::Result<()> {
+        let lab = self.lab;
+        self.begin("everything is on and connected");
+        for machine in &lab.machines {
+            machine.change(|it| {
+                (it.is_off, it.is_unplugged, it.has_firewall) = (false, false, false)
+            })?;
+        }
+        let mut tried = Vec::new();
+        for _ in 0..ROUNDS {
+            if self.bakes(5) {
+                return Ok(());
+            }
+            self.begin("the repair");
+            let mut options = self.all_advice()?;
+            // One thing at a time, the least tried first. Only starting a node is always free.
+            for (_, number) in options.extract_if(.., |(advice, _)| *advice == Advice::Start) {
+                lab.machine(number).map(Machine::start).transpose()?;
+            }
+            let count = |option: &(Advice, u8)| tried.iter().filter(|it| *it == option).count();
+            let options = options.into_iter().filter(|option| count(option) < 2);
+            let Some((advice, number)) = options.min_by_key(|option| (count(option), *option))
+            else {
+                break;
+            };
+            tried.push((advice, number));
+            lab.machine(number)
+                .map(|machine| self.follow(machine, advice))
+                .transpose()?;
+            self.safe.keep_backups(u64::MAX)?;
+        }
+        if !self.bakes(15) {
+            let (asked, answers) = (
+                lab.balancer.lock().machines(),
+                lab.baker.answers.lock().clone(),
+            );
+            let case = format!(
+                "after the advice {tried:?}, HAProxy asks {asked:?}; the last answers: {answers:?}"
+            );
+            lab.judge
+                .lock()
+                .outcome
+                .broken
+                .insert("the baker gets no signatures".to_owned(), case);
+        }
+        Ok(())
+    }
+
+    /// Returns the advice of all machines, each with its number.
+    fn all_advice(&mut self) -> io::Result<Vec<(Advice, u8)>> {
+        let machines = &self.lab.machines;
+        if !machines.iter().any(|machine| machine.config().exists()) {
+            return Ok(vec![(Advice::SetupBackup, 1)]); // docs/operations.md
+        }
+        let checked: Vec<_> = thread::scope(|scope| {
+            let threads: Vec<_> = machines
+                .iter()
+                .map(|it| scope.spawn(|| check(it)))
+                .collect();
+            threads
+                .into_iter()
+                .filter_map(|it| it.join().ok())
+                .collect()
+        });
+        let mut all = Vec::new();
+        for (machine, checked) in machines.iter().zip(checked) {
+            all.extend(
+                self.advice(machine, checked?)
+                    .into_iter()
+                    .map(|advice| (advice, machine.number)),
+            );
+        }
+        Ok(all)
+    }
+
+    /// Returns whether two new levels are attested in time, after all sides have met.
+    fn bakes(&self, seconds: u64) -> bool {
+        let lab = self.lab;
+        lab.settle();
+        lab.reach_first_levels();
+        let level = lab.chain.level();
+        lab.wait(seconds, || {
+            lab.chain.attested.lock().range(level..).count() >= 2
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_is_found_in_the_order_of_the_text() {
+        let text =
+            "A Quorate node runs. Run `quorate\n  invite`, or `quorate setup --backup FILE`.";
+        assert_eq!(advice_in(text), [Advice::Invite(None), Advice::SetupBackup]);
+        let text =
+            "10.0.0.2 signs. Run `quorate invite` there, or switch it off.\n\nThen switch it off.";
+        assert_eq!(
+            advice_in(text),
+            [Advice::Invite(Some(2)), Advice::SwitchOff(2)]
+        );
+    }
+}

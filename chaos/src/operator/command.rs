@@ -1,0 +1,111 @@
+//! Runs commands, each with a deadline.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How long a command may take. Some wait half a minute for a node.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long a terminal may show a question that the operator cannot answer.
+const PUZZLED: Duration = Duration::from_secs(3);
+
+/// The result of a command.
+#[derive(Debug)]
+pub(super) struct Said {
+    pub(super) is_ok: bool,
+    /// Both outputs.
+    pub(super) text: String,
+}
+
+/// Waits for a condition. Returns whether it came in time.
+pub(super) fn within(limit: Duration, mut is_done: impl FnMut() -> bool) -> bool {
+    let began = Instant::now();
+    while !is_done() {
+        if began.elapsed() > limit {
+            return false;
+        }
+        thread::sleep(Duration::from_millis(40));
+    }
+    true
+}
+
+/// Runs shell commands that must succeed.
+pub(super) fn sh(commands: &str) -> io::Result<()> {
+    let status = Command::new("sh").args(["-ec", commands]).status()?;
+    let failed = || io::Error::other(format!("`{commands}` failed"));
+    status.success().then_some(()).ok_or_else(failed)
+}
+
+/// Returns the words from `join` on, if a command has printed the line for other machines.
+pub(super) fn join_line(text: &str) -> Option<String> {
+    text.split("quorate join ").skip(1).find_map(|rest| {
+        let (address, code) = rest.split_once('\n')?.0.trim().split_once(' ')?;
+        let is_code = code.len() >= 20 && !code.contains(char::is_lowercase);
+        is_code.then(|| format!("join {address} {code}"))
+    })
+}
+
+/// Runs a command line without a terminal.
+pub(super) fn script(line: &str) -> io::Result<Said> {
+    let output = tempfile::NamedTempFile::new_in(".")?;
+    let mut child = spawn(&format!("exec {line} </dev/null"), output.path())?;
+    let is_ok = end(&mut child, PATIENCE)?;
+    let text = read(output.path());
+    Ok(Said { is_ok, text })
+}
+
+/// Runs a command line in a terminal, and says yes to everything. Presses Ctrl-C when the command waits for other
+/// machines or for the chain, or has another question.
+pub(super) fn terminal(line: &str) -> io::Result<Said> {
+    let output = tempfile::NamedTempFile::new_in(".")?;
+    let line =
+        format!("exec env --default-signal SHELL=/bin/sh script -qefc \"exec {line}\" /dev/null");
+    let mut child = spawn(&line, output.path())?;
+    let mut keys = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    let (mut text, mut changed, mut answered) = (String::new(), Instant::now(), 0);
+    within(PATIENCE, || {
+        let now = read(output.path());
+        if now != text {
+            (text, changed) = (now, Instant::now());
+        }
+        let questions = text.matches("(yes/no)").count();
+        if questions > answered {
+            answered = questions;
+            keys.write_all(b"yes\n").ok();
+        }
+        let waits =
+            text.ends_with(": ") || text.contains("Waiting until the chain shows no signature");
+        let has_ended = !matches!(child.try_wait(), Ok(None));
+        has_ended || join_line(&text).is_some() || waits && changed.elapsed() > PUZZLED
+    });
+    // This fails if the command has ended.
+    keys.write_all(&[3]).ok();
+    let is_ok = end(&mut child, PUZZLED)? || join_line(&text).is_some();
+    let text = read(output.path());
+    Ok(Said { is_ok, text })
+}
+
+/// The output is a file, because a pipe would stay open in a node that the command starts.
+fn spawn(line: &str, output: &Path) -> io::Result<Child> {
+    let (output, mut shell) = (
+        File::options().append(true).open(output)?,
+        Command::new("sh"),
+    );
+    shell.args(["-c", line]).stdin(Stdio::piped());
+    shell.stdout(output.try_clone()?).stderr(output).spawn()
+}
+
+/// Waits for a process, and kills it if it is late. Returns whether it has succeeded.
+pub(super) fn end(child: &mut Child, limit: Duration) -> io::Result<bool> {
+    within(limit, || !matches!(child.try_wait(), Ok(None)));
+    child.kill()?;
+    Ok(child.wait()?.success())
+}
+
+fn read(file: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).replace('\r', "")
+}

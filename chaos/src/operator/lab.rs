@@ -1,0 +1,190 @@
+//! Everything in one run: the machines, the chain, the baker's machine and the judge.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use parking_lot::Mutex;
+use tezos::{Curve, SecretKey};
+
+use super::baker::{self, Baker};
+use super::balancer::Balancer;
+use super::chain::{self, Chain};
+use super::command::within;
+use super::judge::Judge;
+use super::machine::{self, Machine, Programs, State};
+use super::step::{Steps, Verb};
+use super::view::{self, View};
+use crate::screen;
+
+/// How often the judge looks at the nodes.
+const LOOK: Duration = Duration::from_millis(300);
+
+/// If a look ends later than this after the last one, the test or a node was stalled.
+const STALLED: Duration = Duration::from_millis(600);
+
+#[derive(Debug)]
+pub(super) struct Lab {
+    pub(super) machines: Vec<Machine>,
+    pub(super) key: SecretKey,
+    pub(super) is_shared: bool,
+    pub(super) chain: Chain,
+    pub(super) baker: Baker,
+    pub(super) balancer: Mutex<Balancer>,
+    pub(super) judge: Mutex<Judge>,
+}
+
+impl Lab {
+    /// Creates the machines for these steps, and starts the threads. They end with the process.
+    pub(super) fn start(steps: &Steps, programs: &Programs) -> io::Result<Arc<Self>> {
+        machine::create_network()?;
+        let (count, is_shared) = (steps.machines(), steps.has(Verb::Split));
+        let machines = (1..=count).map(|number| Machine::create(number, count, programs.clone()));
+        let curve = if is_shared {
+            Curve::Bls12_381
+        } else {
+            Curve::Ed25519
+        };
+        let key = SecretKey::generate(curve).map_err(io::Error::other)?;
+        let lab = Arc::new(Self {
+            machines: machines.collect::<Result<_, _>>()?,
+            chain: Chain::new(key.public_key().hash()),
+            key,
+            is_shared,
+            baker: Baker::new()?,
+            balancer: Mutex::default(),
+            judge: Mutex::default(),
+        });
+        let listener = TcpListener::bind((chain::HOST, 8732))?;
+        lab.spawn(move |lab| lab.chain.serve(&listener));
+        lab.spawn(Self::watch);
+        lab.spawn(baker::ask_balancer);
+        for number in 1..=count {
+            lab.spawn(move |lab| {
+                lab.machine(number)
+                    .into_iter()
+                    .for_each(|it| baker::ask_machine(lab, it))
+            });
+        }
+        Ok(lab)
+    }
+
+    fn spawn(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
+        let lab = Arc::clone(self);
+        thread::spawn(move || work(&lab));
+    }
+
+    pub(super) fn machine(&self, number: u8) -> Option<&Machine> {
+        self.machines
+            .iter()
+            .find(|machine| machine.number == number)
+    }
+
+    /// Writes to the log of the run, with the time of the nodes' logs.
+    pub(super) fn note(&self, text: &str) {
+        let ms = i64::try_from(raft_store::replica::system_clock()().as_millis()).unwrap_or(0);
+        let time = chrono::DateTime::from_timestamp_millis(ms)
+            .unwrap_or_default()
+            .time();
+        screen::line(&format!("[{time} level {}] {text}", self.chain.level()));
+    }
+
+    /// Shows all nodes and the network to the judge.
+    pub(super) fn look(&self) {
+        for machine in &self.machines {
+            let view = View::of(machine);
+            self.judge.lock().see(machine.number, view);
+        }
+        let mut judge = self.judge.lock();
+        let those = |has: fn(State) -> bool| {
+            let machines = self.machines.iter().filter(|machine| has(machine.state()));
+            machines.map(|machine| machine.number).collect()
+        };
+        judge.connected = those(State::reaches_peers);
+        judge.earlier = those(|state| state.is_earlier);
+        judge.update(self.is_shared);
+    }
+
+    /// Returns what a node says now.
+    pub(super) fn view(&self, machine: &Machine) -> Option<View> {
+        self.look();
+        self.judge.lock().views.get(&machine.number).cloned()
+    }
+
+    fn watch(&self) {
+        loop {
+            let began = Instant::now();
+            thread::sleep(LOOK);
+            self.look();
+            let (mut judge, took) = (self.judge.lock(), began.elapsed());
+            if took < STALLED {
+                judge.clock = judge.clock.saturating_add(took);
+            } else {
+                self.note(&format!("stalled for {took:.1?}"));
+            }
+        }
+    }
+
+    /// Waits for a condition, and returns whether it came. A stall makes the limit up to five times as long.
+    pub(super) fn wait(&self, seconds: u64, mut is_done: impl FnMut() -> bool) -> bool {
+        let (limit, clock) = (Duration::from_secs(seconds), || self.judge.lock().clock);
+        let end = clock().saturating_add(limit);
+        within(limit.saturating_mul(5), || is_done() || clock() > end);
+        is_done()
+    }
+
+    /// Lets the chain reach a level sooner, with this time for each level. Gives up after 20 seconds.
+    pub(super) fn hurry(&self, to: u32, pace: Duration) {
+        let began = Instant::now();
+        while self.chain.level() < to && began.elapsed().as_secs() < 20 {
+            if !self.judge.lock().is_contested(self.chain.level()) {
+                self.chain.skip_level();
+            }
+            thread::sleep(pace);
+        }
+    }
+
+    /// Shows the first level of each running cluster to the judge, and returns the highest one.
+    fn read_first_levels(&self) -> Option<u32> {
+        self.look();
+        let views = self.judge.lock().views.clone();
+        thread::scope(|scope| {
+            for view in views.values().filter(|view| view.has_majority) {
+                scope.spawn(|| {
+                    let first = self.machine(view.node.machine).and_then(view::first_level);
+                    self.judge
+                        .lock()
+                        .known
+                        .entry(view.node.clone())
+                        .or_default()
+                        .first_level = first;
+                });
+            }
+        });
+        let judge = self.judge.lock();
+        views
+            .values()
+            .filter_map(|view| judge.signs_from(view))
+            .max()
+    }
+
+    /// Lets the chain reach the first level of each running cluster, and waits for a signature.
+    pub(super) fn reach_first_levels(&self) {
+        let Some(first) = self.read_first_levels() else {
+            return;
+        };
+        self.hurry(first, Duration::from_millis(20));
+        let level = self.chain.level();
+        self.wait(5, || {
+            self.judge.lock().signed_below(u32::MAX) >= Some(level)
+        });
+    }
+
+    /// Waits a moment, and then while two sides have only just met.
+    pub(super) fn settle(&self) {
+        thread::sleep(Duration::from_millis(700));
+        self.read_first_levels();
+        self.wait(7, || !self.judge.lock().is_undecided());
+    }
+}

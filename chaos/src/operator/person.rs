@@ -1,0 +1,335 @@
+//! Does what the steps say.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+use std::{fs, io};
+
+use serde_json::Value;
+use tezos::ChainId;
+
+use super::chain::{FIRST_LEVEL, HOST};
+use super::command::{self, Said, join_line};
+use super::lab::Lab;
+use super::machine::Machine;
+use super::safe::Safe;
+use super::step::{Step, Steps, Verb};
+use super::view::{self, list, text};
+
+/// The operator.
+#[derive(Debug)]
+pub(super) struct Person<'a> {
+    pub(super) lab: &'a Lab,
+    pub(super) safe: Safe<'a>,
+    /// The error of the last command on each machine.
+    pub(super) errors: BTreeMap<u8, String>,
+}
+
+impl<'a> Person<'a> {
+    pub(super) fn new(lab: &'a Lab) -> io::Result<Self> {
+        Ok(Self {
+            lab,
+            safe: Safe::new(lab)?,
+            errors: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn play(&mut self, steps: &Steps) -> io::Result<()> {
+        let mut left = steps.0.as_slice();
+        while let [step, later @ ..] = left {
+            self.begin(&step.to_string());
+            let machines = step
+                .machines
+                .iter()
+                .filter_map(|number| self.lab.machine(*number));
+            let machines: Vec<_> = machines.collect();
+            machines
+                .iter()
+                .try_for_each(|machine| self.touch(step, machine))?;
+            if let [first, others @ ..] = machines.as_slice() {
+                self.type_commands(step, first, others)?;
+            }
+            // These take a minute or two, after which the chain shows whether the baker still attests.
+            if matches!(step.verb, Verb::Off | Verb::Reinstall | Verb::Unplug) {
+                self.lab.hurry(
+                    self.lab.chain.level().saturating_add(13),
+                    Duration::from_millis(200),
+                );
+            }
+            self.lab.settle();
+            self.safe.keep_backups(step.label)?;
+            self.safe.save_disks(step.label, later)?;
+            left = later;
+        }
+        Ok(())
+    }
+
+    pub(super) fn begin(&self, step: &str) {
+        self.lab.note(&format!("== {step}"));
+        self.lab.judge.lock().step = (step.to_owned(), self.lab.chain.level());
+    }
+
+    /// Does the part of a step that concerns the power, the cables and the disk of a machine.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are commands")]
+    fn touch(&mut self, step: &Step, machine: &Machine) -> io::Result<()> {
+        match step.verb {
+            Verb::Wait => return Ok(()),
+            Verb::Off => return machine.power(false),
+            Verb::Connect => {
+                return machine.change(|it| (it.is_unplugged, it.has_firewall) = (false, false));
+            }
+            Verb::Unplug => machine.change(|state| state.is_unplugged = true)?,
+            Verb::Firewall => machine.change(|state| state.has_firewall = true)?,
+            Verb::Reinstall => self.erase(machine)?,
+            Verb::Restore => {
+                self.errors.remove(&machine.number);
+                self.safe.restore(step.label, machine)?;
+            }
+            Verb::LoseConfig => {
+                machine.power(false)?;
+                fs::remove_file(machine.config()).ok();
+            }
+            Verb::Earlier | Verb::Upgrade => {
+                machine.power(true)?;
+                machine.restart(step.verb == Verb::Earlier)?;
+            }
+            _ => {}
+        }
+        machine.power(true)
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no commands")]
+    fn type_commands(
+        &mut self,
+        step: &Step,
+        first: &Machine,
+        others: &[&Machine],
+    ) -> io::Result<()> {
+        let (key, backup) = (self.lab.key.public_key().hash(), self.safe.backup(step.at));
+        let words = match step.verb {
+            Verb::Script | Verb::Split if self.lab.is_shared => {
+                return self.install_shared(first, others, None);
+            }
+            Verb::SetupBackup if self.lab.is_shared => {
+                return self.install_shared(first, others, Some(&backup));
+            }
+            Verb::Script => {
+                let said = self.run(first, &format!("{} --yes", self.setup_words()))?;
+                return self.join(first, &said, others, "");
+            }
+            Verb::Setup => return self.setup(first),
+            Verb::SetupBackup => return self.setup_from(first, &backup),
+            Verb::Invite => return self.invite(first, others),
+            Verb::Replace => return others.iter().try_for_each(|new| self.replace(first, new)),
+            Verb::Advice => return self.follow_first_advice(first),
+            Verb::Forget => return self.forget(first),
+            Verb::Restore if others.is_empty() => {
+                return self.safe.restore_again(step.label, first);
+            }
+            Verb::Recover => format!("cluster recover --watermarks {backup} --yes"),
+            Verb::Backup => format!("watermarks export --out m{}/backups", first.number),
+            Verb::Apply => "key apply safe/keys.toml --yes".to_owned(),
+            Verb::Edit => format!(
+                "key edit {key} --chain {}={FIRST_LEVEL} --yes",
+                ChainId::MAINNET
+            ),
+            Verb::Disable => format!("key disable {key} --yes"),
+            Verb::Enable => format!("key enable {key} --yes"),
+            Verb::Wait => {
+                self.lab.reach_first_levels();
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        // The earlier program accepts a first level below the head, and an upgrade does not undo that.
+        if matches!(step.verb, Verb::Apply | Verb::Edit)
+            && let Some(view) = self.lab.view(first).filter(|view| view.is_earlier)
+        {
+            self.lab.judge.lock().created.insert(view.cluster, 0);
+        }
+        self.run(first, &words).map(drop)
+    }
+
+    /// Runs `quorate` without a terminal.
+    pub(super) fn run(&mut self, machine: &Machine, words: &str) -> io::Result<Said> {
+        let said = command::script(&machine.line(words))?;
+        self.read(machine, words, &said);
+        Ok(said)
+    }
+
+    fn run_setup(&mut self, machine: &Machine, options: &str) -> io::Result<Said> {
+        let words = format!("{} {options}", self.setup_words());
+        let said = command::terminal(&machine.line(&words))?;
+        self.read(machine, &words, &said);
+        self.join(machine, &said, &[], "")?;
+        Ok(said)
+    }
+
+    /// Writes a command to the log, and remembers its error.
+    pub(super) fn read(&mut self, machine: &Machine, words: &str, said: &Said) {
+        let (number, result) = (machine.number, if said.is_ok { "ok" } else { "failed" });
+        let output = said.text.trim().replace('\n', "\n    | ");
+        self.lab.note(&format!(
+            "m{number}$ quorate {words} -> {result}\n    | {output}"
+        ));
+        let error = said.text.rsplit("quorate: ").next().filter(|_| !said.is_ok);
+        self.errors
+            .insert(number, error.unwrap_or_default().to_owned());
+    }
+
+    pub(super) fn update_balancer(&self, from: &Machine) -> io::Result<()> {
+        let mut balancer = self.lab.balancer.lock();
+        balancer.update(from)?;
+        self.lab.note(&format!(
+            "HAProxy asks the machines {:?}",
+            balancer.machines()
+        ));
+        Ok(())
+    }
+
+    pub(super) fn setup_words(&self) -> String {
+        let key = self.lab.key.public_key().hash();
+        match self.lab.is_shared {
+            true => format!("setup --octez-node {HOST} --no-key"),
+            false => {
+                format!("setup --octez-node {HOST} --baker {key} --secret-key-file safe/secret")
+            }
+        }
+    }
+
+    pub(super) fn setup(&mut self, machine: &Machine) -> io::Result<()> {
+        let is_asked = !self.lab.is_shared && view::enrolled(machine).is_none();
+        let options = if is_asked {
+            "--authorized-key none"
+        } else {
+            ""
+        };
+        self.run_setup(machine, options).map(drop)
+    }
+
+    pub(super) fn setup_from(&mut self, machine: &Machine, backup: &str) -> io::Result<()> {
+        let before = self.lab.view(machine).map(|view| view.node);
+        let said = self.run_setup(machine, &format!("--backup {backup}"))?;
+        // A cluster that has accepted a backup, or was created for it, was given the nodes in it.
+        if let Some(after) = self.lab.view(machine).filter(|view| !view.is_earlier)
+            && (said.is_ok || before.as_ref() != Some(&after.node))
+        {
+            let backup: Value =
+                serde_json::from_slice(&fs::read(backup).unwrap_or_default()).unwrap_or_default();
+            let voters = backup.get("voters").and_then(Value::as_object);
+            let voters = view::places(voters.into_iter().flat_map(|voters| voters.values()));
+            self.lab
+                .judge
+                .lock()
+                .known
+                .entry(after.node)
+                .or_default()
+                .machines
+                .extend(voters.values());
+        }
+        Ok(())
+    }
+
+    pub(super) fn invite(&mut self, member: &Machine, guests: &[&Machine]) -> io::Result<()> {
+        let said = self.run(member, "invite --yes")?;
+        self.join(member, &said, guests, "--yes")?;
+        match self.lab.is_shared && said.is_ok {
+            true => self.split_again(member),
+            false => Ok(()),
+        }
+    }
+
+    /// Runs the line that `member` has printed on the guests. Then updates HAProxy, as these commands say.
+    pub(super) fn join(
+        &mut self,
+        member: &Machine,
+        said: &Said,
+        guests: &[&Machine],
+        options: &str,
+    ) -> io::Result<()> {
+        let mut is_changed = said.is_ok && said.text.contains("haproxy.cfg");
+        if let Some(line) = join_line(&said.text) {
+            let members = || view::places(list(&member.status(), "/nodes"));
+            let (before, mut has_joined) = (members(), false);
+            for guest in guests {
+                has_joined |= self.join_one(member, guest, &format!("{line} {options}"))?;
+            }
+            let all_vote = || {
+                list(&member.status(), "/nodes")
+                    .iter()
+                    .all(|node| node.get("votes") == Some(&true.into()))
+            };
+            is_changed |= has_joined && self.lab.wait(4, || members() != before && all_vote());
+        }
+        match is_changed {
+            true => self.update_balancer(member),
+            false => Ok(()),
+        }
+    }
+
+    /// Runs `join`. If that asks for the version of the member, installs it and tries again.
+    fn join_one(&mut self, member: &Machine, guest: &Machine, words: &str) -> io::Result<bool> {
+        let said = self.run(guest, words)?;
+        if said.is_ok || !said.text.contains("quorate: this is Quorate ") {
+            return Ok(said.is_ok);
+        }
+        match member.state().is_earlier {
+            // The earlier program may not read the data of a later one.
+            true => guest
+                .change_disk(None, true)
+                .and_then(|()| guest.power(true))?,
+            false => guest.restart(false)?,
+        }
+        Ok(self.run(guest, words)?.is_ok)
+    }
+
+    /// Replaces the node at the address of `new`, or else the last one. That machine must have a `node.toml`.
+    fn replace(&mut self, member: &Machine, new: &Machine) -> io::Result<()> {
+        let (status, address) = (member.status(), format!("{}:7101", new.ip()));
+        let others = list(&status, "/nodes")
+            .iter()
+            .filter(|node| node.get("id") != status.get("me"));
+        let old = others.max_by_key(|node| text(node, "/address") == address);
+        let Some(old) = old
+            .and_then(|old| old.get("id"))
+            .filter(|_| new.config().exists())
+        else {
+            return Ok(());
+        };
+        new.power(false)?;
+        let said = self.run(
+            new,
+            &format!("init --again --yes --join {}", text(&status, "/member")),
+        )?;
+        new.power(true)?;
+        let mut words = said.text.split_whitespace();
+        if let Some(new) = words.find(|word| word.starts_with(&format!("{address}#"))) {
+            if self
+                .run(member, &format!("cluster replace {old} {new} --yes"))?
+                .is_ok
+            {
+                self.update_balancer(member)?;
+            }
+            match self.lab.is_shared {
+                true => self.split_again(member)?,
+                false => drop(self.run(member, "key send --yes")?),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn forget(&mut self, machine: &Machine) -> io::Result<()> {
+        for old in list(&machine.status(), "/old_nodes") {
+            self.run(
+                machine,
+                &format!("cluster forget {} --yes", text(old, "/address")),
+            )?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn erase(&mut self, machine: &Machine) -> io::Result<()> {
+        self.errors.remove(&machine.number);
+        machine.change_disk(None, false)?;
+        machine.power(true)
+    }
+}

@@ -1,0 +1,211 @@
+//! Draws the steps of a seed.
+
+#![expect(
+    clippy::arithmetic_side_effects,
+    reason = "these are differences of sets"
+)]
+
+use std::collections::BTreeSet;
+
+use super::step::{MACHINES, Step, Steps, Verb};
+use crate::sim::dice::{Dice, RngStream};
+
+const WEIGHTS: [(u64, Verb); 23] = [
+    (4, Verb::Script),
+    (4, Verb::Setup),
+    (8, Verb::SetupBackup),
+    (3, Verb::Recover),
+    (7, Verb::Invite),
+    (2, Verb::Replace),
+    (3, Verb::Backup),
+    (3, Verb::Forget),
+    (2, Verb::Apply),
+    (2, Verb::Edit),
+    (2, Verb::Disable),
+    (2, Verb::Enable),
+    (6, Verb::Advice),
+    (6, Verb::Reinstall),
+    (8, Verb::Restore),
+    (1, Verb::LoseConfig),
+    (20, Verb::Upgrade),
+    (9, Verb::Off),
+    (9, Verb::On),
+    (2, Verb::Unplug),
+    (2, Verb::Firewall),
+    (4, Verb::Connect),
+    (5, Verb::Wait),
+];
+
+type Machines = BTreeSet<u8>;
+
+/// The steps so far, and roughly what they have done to the machines, so that most steps have an effect.
+struct Plan {
+    dice: Dice,
+    steps: Vec<Step>,
+    is_shared: bool,
+    all: Machines,
+    used: Machines,
+    on: Machines,
+    cut: Machines,
+    earlier: Machines,
+}
+
+/// Returns the steps of a seed. Without an earlier program, only `earlier` and `upgrade` are left out.
+pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
+    let mut dice = Dice::new(seed, RngStream::Plan, 0);
+    let (is_shared, begins_earlier) = (dice.chance(200), dice.chance(250));
+    // A shared key is recovered on three machines.
+    let counts = if is_shared {
+        [4, 5, MACHINES]
+    } else {
+        [3, 4, 5]
+    };
+    let all: Machines = (1..=dice.one_of(&counts).copied().unwrap_or(3)).collect();
+    let mut plan = Plan {
+        dice,
+        steps: Vec::new(),
+        is_shared,
+        used: Machines::new(),
+        on: all.clone(),
+        all,
+        cut: Machines::new(),
+        earlier: Machines::new(),
+    };
+    if begins_earlier {
+        plan.add(Verb::Earlier, vec![1, 2, 3]);
+    }
+    let begins_alone = !is_shared && plan.dice.chance(500);
+    plan.add(
+        Verb::Script,
+        if begins_alone { vec![1] } else { vec![1, 2, 3] },
+    );
+    plan.add(Verb::Wait, vec![1]);
+    if begins_alone {
+        plan.add(Verb::Invite, vec![1, 2, 3]);
+    }
+    let length = plan.dice.between(8, 20);
+    while plan.last_label() < length {
+        plan.draw();
+    }
+    let is_possible =
+        |step: &Step| has_earlier || !matches!(step.verb, Verb::Earlier | Verb::Upgrade);
+    Steps(plan.steps.into_iter().filter(is_possible).collect())
+}
+
+impl Plan {
+    fn last_label(&self) -> u64 {
+        self.steps.last().map_or(0, |step| step.label)
+    }
+
+    /// Draws one of the counts, and then that many machines.
+    fn some(&mut self, among: &Machines, counts: &[usize]) -> Vec<u8> {
+        let count = self.dice.one_of(counts).copied().unwrap_or(1);
+        let mut machines: Vec<u8> = among.iter().copied().collect();
+        machines.sort_by_cached_key(|_| self.dice.between(0, u64::MAX));
+        machines.truncate(count);
+        machines
+    }
+
+    fn draw(&mut self) {
+        let verb = self.dice.weighted(&WEIGHTS).copied().unwrap_or(Verb::Wait);
+        let is_new_cluster = matches!(verb, Verb::Script | Verb::SetupBackup);
+        // People mostly do this after an outage.
+        if is_new_cluster && self.dice.chance(500) {
+            let gone = self.some(&(&self.used & &self.on), &[2, 3, 3]);
+            self.add(Verb::Off, gone);
+        }
+        let (among, counts) = self.candidates(verb);
+        let mut machines = self.some(&among, counts);
+        let guests: &[usize] = match (verb, self.is_shared) {
+            (Verb::Script | Verb::SetupBackup, true) => &[2],
+            (Verb::Script, false) => &[0, 2],
+            (Verb::Invite, _) => &[1, 1, 2],
+            (Verb::Replace, _) => &[1],
+            _ => &[0],
+        };
+        if let Some(first) = machines.first() {
+            let mut others = &self.all - &Machines::from([*first]);
+            if is_new_cluster && (&others - &self.used).len() >= 2 {
+                others = &others - &self.used;
+            }
+            machines.extend(self.some(&others, guests));
+            self.add(verb, machines);
+        }
+    }
+
+    /// Returns the machines that a verb makes sense for, and how many of them it may get.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most verbs are commands")]
+    fn candidates(&self, verb: Verb) -> (Machines, &'static [usize]) {
+        let (running, free) = (&self.used & &self.on, &self.on - &self.used);
+        match verb {
+            Verb::Off => (running, &[1, 2, 2, 3]),
+            Verb::On => (&self.all - &self.on, &[1, 6, 6]),
+            Verb::Connect => (self.cut.clone(), &[6]),
+            Verb::Upgrade => (&self.earlier & &self.on, &[1, 3, 3]),
+            Verb::Restore => (self.used.clone(), &[1, 1, 1, 2, 3]),
+            Verb::Reinstall => (self.used.clone(), &[1, 1, 2]),
+            Verb::Script | Verb::SetupBackup if !free.is_empty() => (free, &[1]),
+            Verb::SetupBackup => (self.all.clone(), &[1]),
+            Verb::Script | Verb::Setup => (self.on.clone(), &[1]),
+            Verb::Wait => (Machines::from([1]), &[1]),
+            _ => (running, &[1]),
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most verbs are commands")]
+    fn add(&mut self, verb: Verb, machines: Vec<u8>) {
+        if machines.is_empty() {
+            return;
+        }
+        let chosen: Machines = machines.iter().copied().collect();
+        match verb {
+            Verb::Off => self.on = &self.on - &chosen,
+            Verb::Connect => self.cut.clear(),
+            Verb::Wait => {}
+            _ => self.on.extend(&chosen),
+        }
+        match verb {
+            Verb::Unplug | Verb::Firewall => self.cut.extend(chosen),
+            Verb::Reinstall => self.used = &self.used - &chosen,
+            Verb::Script | Verb::Setup | Verb::SetupBackup | Verb::Invite => {
+                self.used.extend(chosen)
+            }
+            Verb::Earlier => self.earlier = chosen,
+            Verb::Upgrade => self.earlier = &self.earlier - &chosen,
+            _ => {}
+        }
+        let (last, looks_back) = (
+            self.last_label(),
+            [Verb::Restore, Verb::SetupBackup, Verb::Recover],
+        );
+        let at = looks_back
+            .contains(&verb)
+            .then(|| self.dice.between(1, last));
+        let is_split = self.is_shared && verb == Verb::Script;
+        self.steps.push(Step {
+            label: last.saturating_add(1),
+            verb: if is_split { Verb::Split } else { verb },
+            machines,
+            at: at.unwrap_or(0),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum as _;
+
+    use super::*;
+
+    #[test]
+    fn a_hundred_seeds_have_every_verb_and_can_be_repeated() {
+        let plans: Vec<_> = (1..=100).map(|seed| of_seed(seed, true)).collect();
+        for verb in Verb::value_variants() {
+            assert!(plans.iter().any(|steps| steps.has(*verb)), "{verb:?}");
+        }
+        for (seed, steps) in (1..).zip(plans) {
+            assert_eq!(steps.to_string().parse(), Ok(of_seed(seed, true)));
+            assert!(!of_seed(seed, false).has(Verb::Earlier));
+        }
+    }
+}

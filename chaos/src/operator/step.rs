@@ -1,0 +1,186 @@
+//! The steps of a run, as text such as `7 restore 1,2 @3`: a label, a verb, machines, and an earlier label.
+
+use std::fmt;
+use std::str::FromStr;
+
+use clap::ValueEnum;
+
+/// The highest number of a machine. They all fit into 10.0.0.0/29.
+pub(super) const MACHINES: u8 = 6;
+
+/// What the operator does. Unless it says otherwise, a verb switches its machines on, and runs on the first one.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(super) enum Verb {
+    /// Runs the script of `docs/install.md`. The other machines join.
+    Script,
+    /// The same for `docs/shared-key.md`. A run with this verb has a shared key.
+    Split,
+    /// Runs `setup` in a terminal, and says yes to everything.
+    Setup,
+    /// The same with the last backup at `@`. With a shared key, erases three machines and recovers on them.
+    SetupBackup,
+    /// Runs `cluster recover` with the last backup at `@`.
+    Recover,
+    /// Runs `invite`. The other machines join.
+    Invite,
+    /// Replaces a node by hand with the second machine.
+    Replace,
+    Backup,
+    /// Runs `cluster forget` for each old node.
+    Forget,
+    /// Runs `key apply` with a file that has the first level of the run.
+    Apply,
+    /// Lowers the first level with `key edit`.
+    Edit,
+    Disable,
+    Enable,
+    /// Follows the first advice of the last error, or of `check`.
+    Advice,
+    /// Erases the disks, and installs the program under test.
+    Reinstall,
+    /// Brings back the disks as they were after the step `@`, with their programs.
+    Restore,
+    /// Deletes `node.toml`.
+    LoseConfig,
+    /// Installs the last release on the machines.
+    Earlier,
+    /// Installs the program under test on one machine after the other.
+    Upgrade,
+    Off,
+    On,
+    Unplug,
+    /// Lets only the baker through.
+    Firewall,
+    /// Ends `unplug` and `firewall`.
+    Connect,
+    /// Lets the chain reach the first level of each running cluster.
+    Wait,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Step {
+    pub(super) label: u64,
+    pub(super) verb: Verb,
+    pub(super) machines: Vec<u8>,
+    /// The label after `@`, or 0.
+    pub(super) at: u64,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Steps(pub(super) Vec<Step>);
+
+impl Steps {
+    pub(super) fn has(&self, verb: Verb) -> bool {
+        self.0.iter().any(|step| step.verb == verb)
+    }
+
+    /// Returns the number of machines that the steps need.
+    pub(super) fn machines(&self) -> u8 {
+        let named = self.0.iter().flat_map(|step| &step.machines);
+        named.copied().fold(3, u8::max)
+    }
+
+    /// Leaves out ever smaller pieces, from the end, while the rest still fails. The first step stays.
+    pub(super) fn shrink(&self, mut runs: usize, mut fails: impl FnMut(&Self) -> bool) -> Self {
+        let (mut shortest, mut size) = (self.clone(), (self.0.len() / 2).max(1));
+        while size > 0 {
+            let mut end = shortest.0.len();
+            while end > 1 && runs > 0 {
+                let (start, mut fewer) = (end.saturating_sub(size).max(1), shortest.clone());
+                fewer.0.drain(start..end);
+                if fails(&fewer) {
+                    shortest = fewer;
+                }
+                (end, runs) = (start, runs.saturating_sub(1));
+            }
+            size /= 2;
+        }
+        shortest
+    }
+}
+
+impl Step {
+    fn parse(text: &str) -> Option<Self> {
+        let words: Vec<_> = text.split_whitespace().collect();
+        let (label, verb, machines, at) = match *words {
+            [label, verb, machines] => (label, verb, machines, "@0"),
+            [label, verb, machines, at] => (label, verb, machines, at),
+            _ => return None,
+        };
+        let machine = |text: &str| text.parse().ok().filter(|it| (1..=MACHINES).contains(it));
+        Some(Self {
+            label: label.parse().ok()?,
+            verb: Verb::from_str(verb, false).ok()?,
+            machines: machines.split(',').map(machine).collect::<Option<_>>()?,
+            at: at.strip_prefix('@')?.parse().ok()?,
+        })
+    }
+}
+
+impl FromStr for Steps {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong =
+            |text: &str| format!("{text:?} is not a step; write it like `7 restore 1,2 @3`");
+        let steps = text.split(';');
+        let steps = steps.map(|text| Step::parse(text).ok_or_else(|| wrong(text.trim())));
+        steps.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = self.verb.to_possible_value().ok_or(fmt::Error)?;
+        let machines: Vec<_> = self.machines.iter().map(u8::to_string).collect();
+        write!(
+            f,
+            "{} {} {}",
+            self.label,
+            verb.get_name(),
+            machines.join(",")
+        )?;
+        match self.at {
+            0 => Ok(()),
+            at => write!(f, " @{at}"),
+        }
+    }
+}
+
+impl fmt::Display for Steps {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let steps: Vec<_> = self.0.iter().map(Step::to_string).collect();
+        f.write_str(&steps.join("; "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "1 script 1,2,3; 2 wait 1; 3 off 1; 4 setup-backup 4 @2; 5 backup 4; 6 on 1";
+
+    #[test]
+    fn steps_are_printed_as_they_were_written() {
+        assert_eq!(TEXT.parse::<Steps>().unwrap().to_string(), TEXT);
+        for wrong in [
+            "",
+            "1 dance 1",
+            "1 off 7",
+            "1 off",
+            "1 restore 1 2",
+            "on 1 1",
+        ] {
+            assert!(wrong.parse::<Steps>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn shrinking_keeps_only_the_steps_of_the_failure() {
+        let steps: Steps = TEXT.parse().unwrap();
+        let fails = |steps: &Steps| steps.has(Verb::Off) && steps.has(Verb::On);
+        let shortest = steps.shrink(20, fails).to_string();
+        assert_eq!(shortest, "1 script 1,2,3; 3 off 1; 6 on 1");
+        assert_eq!(steps.shrink(0, fails), steps);
+    }
+}
