@@ -1,4 +1,5 @@
-//! Finds the tests: those of cargo, the simulated schedules, and the scenarios with real nodes.
+//! Finds the tests: those of cargo, the simulated schedules, the scenarios with real nodes, and the
+//! runs of the clumsy operator.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -76,6 +77,10 @@ fn of_chaos(chaos: &Path, results: &Path) -> Result<Vec<Test>> {
         let file = results.join(format!("{number:03}.json"));
         test.words.extend(["--results".into(), file.into()]);
     }
+    tests.extend(plan::OPERATORS.map(|(name, steps)| {
+        let words = ["operator", "--steps", steps];
+        Test::new(format!("chaos-operator::{name}"), chaos, words)
+    }));
     let report = ["-c", r#"exec "$0" report "$1"/*.json"#].map(OsStr::new);
     let report = report
         .into_iter()

@@ -22,6 +22,30 @@ pub(crate) const SCHEDULES: [&str; 8] = [
 /// A fixed seed, so each run has the same faults. `make chaos-long` uses new seeds.
 pub(crate) const SCENARIO_SEED: &str = "11";
 
+/// The name and the steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random steps.
+pub(crate) const OPERATORS: [(&str, &str); 5] = [
+    (
+        "a restored node meets the cluster that has recovered it",
+        "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",
+    ),
+    (
+        "a reinstalled node runs the script again",
+        "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1",
+    ),
+    (
+        "the first node is restored to the time when it was alone",
+        "1 script 1; 2 wait 1; 3 invite 1,2,3; 4 restore 1 @2; 5 invite 3,4",
+    ),
+    (
+        "the lost cluster of a shared key returns",
+        "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 wait 1",
+    ),
+    (
+        "the last release is upgraded, lost and restored",
+        "1 earlier 1,2,3; 2 script 1,2,3; 3 wait 1; 4 upgrade 1,2; 5 off 1,2,3; 6 setup-backup 4 @3; 7 restore 1,2 @3",
+    ),
+];
+
 /// The test that writes the report of the fault tests.
 pub(crate) const REPORT: &str = "chaos-report";
 
@@ -57,6 +81,7 @@ const REST: &[&str] = &[
 
 /// The exceptions: the fault tests of `make test`.
 const QUICK: &[&str] = &[
+    "chaos-operator::a re",
     "chaos-run::power cut of",
     "chaos-sim::--seed 1 ",
     "chaos-sim::--theme shares",
@@ -65,9 +90,13 @@ const QUICK: &[&str] = &[
 /// These keep a core busy.
 const COMPUTES: &[&str] = &["chaos-", "simulation::", "examples"];
 
+/// The exceptions: these mostly wait.
+const WAITS: &[&str] = &["chaos-operator::"];
+
 /// These take a minute or more, alone or together. They start first, so that none runs alone at the end.
 const LONG: &[&str] = &[
     "chaos-mutants::",
+    "chaos-operator::",
     "chaos-run::flipped bits",
     "chaos-run::kill -9",
     "chaos-run::planned",
@@ -112,7 +141,7 @@ impl Suite {
 pub(crate) fn load(name: &str) -> Load {
     match name {
         REPORT => Load::Last,
-        _ if lists(COMPUTES, name) => Load::Computes,
+        _ if lists(COMPUTES, name) && !lists(WAITS, name) => Load::Computes,
         _ => Load::Waits,
     }
 }
@@ -128,7 +157,7 @@ fn lists(list: &[&str], name: &str) -> bool {
 /// Checks that each entry fits one of these tests, so that a new name moves no test to another list.
 pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
     let is_old = |start: &&&str| !names.clone().any(|name| name.starts_with(**start));
-    match [REST, QUICK, COMPUTES, LONG]
+    match [REST, QUICK, COMPUTES, WAITS, LONG]
         .into_iter()
         .flatten()
         .find(is_old)
