@@ -204,7 +204,7 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
     world.quorate(1, &["key", "list"]).await;
     let address = format!("127.0.0.1:{}", world.node(1).ports().peers);
     let mut card = card_at(&address).await.unwrap().1.unwrap();
-    "somebody.else:7".clone_into(&mut card.address);
+    "forged.example:7".clone_into(&mut card.address);
     (card.cluster, card.majority) = (Some([0; 16]), [Fingerprint::default()].into());
     let body = codec::encode(&card).unwrap();
     let lines = || fs::read_to_string(world.node(1).log()).unwrap();

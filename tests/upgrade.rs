@@ -52,6 +52,11 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
         tokio::spawn(bake(client, seen, Arc::clone(&signed), Arc::clone(&stop)))
     });
 
+    // The version changes only with the next release.
+    let differs = !world
+        .quorate(1, &["--version"])
+        .await
+        .contains(env!("CARGO_PKG_VERSION"));
     let mut order = world.followers().await;
     let leader = world.leader().await;
     order.insert(if leader_first { 0 } else { order.len() }, leader);
@@ -71,7 +76,11 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
             }
         });
         let status = status.await.unwrap();
-        assert_eq!(status.contains("different versions"), count < 3, "{status}");
+        assert_eq!(
+            status.contains("different versions"),
+            differs && count < 3,
+            "{status}"
+        );
     }
     more(&signed, 20).await;
     let logs = world.cluster.nodes().iter().map(NodeProcess::log);

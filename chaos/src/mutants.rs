@@ -13,6 +13,7 @@ use raft_store::mutant::{Mutant, activate};
 
 use crate::results::{MutantResult, Origin, Results, Tally, results_dir};
 use crate::sim::plan::Theme;
+use crate::sim::rivals;
 use crate::sim::schedule::{Outcome, Schedule};
 
 /// Which mutants to search for, and how long.
@@ -117,8 +118,8 @@ fn print(result: &MutantResult, found: &MutantSearchResult) -> io::Result<()> {
 impl MutantSearch {
     fn run(&self) -> MutantSearchResult {
         let mut found = MutantSearchResult::default();
-        for seed in 1..=self.seeds {
-            found.tried = seed;
+        for (tried, seed) in (1..=self.seeds).zip(seeds(self.mutant)) {
+            found.tried = tried;
             let schedule = Schedule {
                 seed,
                 span: SPAN,
@@ -195,6 +196,25 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
     text.unwrap_or("the run panicked").to_owned()
+}
+
+/// Returns the seeds to try. With a second cluster, these are the seeds of the story that concerns the mutant.
+fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
+    let stories = [
+        (Mutant::CardSignatureUnverified, rivals::COUNT),
+        (Mutant::HeadNotClosed, 4),
+        (Mutant::GivesWayForEver, 5),
+        (Mutant::RemovedNodePinned, 6),
+        (Mutant::StoppedNodesNotCalled, 8),
+        (Mutant::MembersNotHandedOver, 9),
+        (Mutant::OrderNotPassedOn, 10),
+        (Mutant::ReportsBeforeStop, 11),
+        (Mutant::HandoverEmpty, 11),
+        (Mutant::NoWaitAtStart, 12),
+    ];
+    let story = stories.into_iter().find(|(of, _)| *of == mutant);
+    let (first, step) = story.map_or((1, 1), |(_, first)| (first, rivals::COUNT));
+    std::iter::successors(Some(first), move |seed: &u64| seed.checked_add(step))
 }
 
 /// Returns the theme whose faults concern a mutant most.

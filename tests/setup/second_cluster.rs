@@ -80,6 +80,13 @@ fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
         "{checked}"
     );
 
+    site.script(1, "key import --file key").unwrap();
+    site.run(1, "key enroll $BAKER --head http://10.0.0.10:8732")
+        .ends(
+            1,
+            "... WARNING: the cluster of the node at ... continue: «no» ...",
+        );
+
     let line = site.script(2, "invite --yes").unwrap();
     site.script(1, &line.replace("quorate ", "")).unwrap();
     assert!(site.signs(1, FIRST + 1));

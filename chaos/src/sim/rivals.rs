@@ -215,7 +215,13 @@ impl Site {
 
     async fn first_level_is_lowered(&mut self) -> Ended {
         let [_, new] = self.recovered_cluster().await?;
-        let chains = Chains::Listed([(MAINNET, Level::new(1).ok_or("no level")?)].into());
+        let chains = Chains::Listed(
+            [(
+                MAINNET,
+                Level::new(self.plan.start_level).ok_or("no level")?,
+            )]
+            .into(),
+        );
         let edit = Box::new(Edit {
             chains: Some(chains),
             ..Edit::default()

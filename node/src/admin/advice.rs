@@ -69,7 +69,7 @@ impl Status {
     pub fn stake_at_risk(&self) -> Option<Signing> {
         let bad = |title, reason| Some(Signing::new(Outlook::Bad, title, reason));
         if let Some(key) = self.keys.iter().find(|key| key.other_signer.is_some()) {
-            // While it runs, nobody is told to enable the key.
+            // While that cluster runs, the advice must not enable the key.
             let rival = self
                 .rivals
                 .iter()
@@ -88,14 +88,17 @@ impl Status {
     }
 
     /// Says what to do about the first rivals. A key that has moved to another cluster is no problem while
-    /// this one has others.
+    /// this one has others. The first line of the status is not repeated.
     pub fn rival_warnings(&self) -> Vec<String> {
         let has_no_key = self.nodes.iter().all(|node| node.can_sign.is_empty());
         let rivals = self
             .rivals
             .iter()
             .filter(|rival| has_no_key || rival.verdict >= Verdict::Warn);
-        rivals.take(RIVALS_SHOWN).map(ToString::to_string).collect()
+        let texts = rivals.take(RIVALS_SHOWN).map(ToString::to_string);
+        texts
+            .filter(|text| !self.signing.reason.contains(text))
+            .collect()
     }
 
     /// Returns whether this cluster has no enabled key, because another one signs instead.
@@ -177,9 +180,11 @@ impl Status {
         }
         let mut nodes = self.nodes.iter();
         if self.may_fail.is_some() && nodes.all(|node| node.can_sign.is_empty()) {
-            let next = "`quorate key list` shows the next command for each".to_owned();
-            let next = self.rival_warnings().into_iter().next().unwrap_or(next);
-            return format!("no key may sign; {next}");
+            return match self.rivals.is_empty() {
+                true => "no key may sign; `quorate key list` shows the next command for each",
+                false => "no key may sign here",
+            }
+            .to_owned();
         }
         let keys = self.keys_without_signer();
         if keys > 0 && self.may_fail.is_some() {
@@ -221,7 +226,7 @@ impl Status {
     /// Says what to do next, if there is anything.
     pub fn advice(&self) -> Vec<String> {
         let mut advice = Vec::new();
-        if !self.bootstrap_on.is_empty() {
+        if !self.bootstrap_on.is_empty() || self.has_given_way() && !self.rivals.is_empty() {
             return advice;
         }
         if self.backup_age_s.is_none() {

@@ -71,12 +71,12 @@ pub fn status(admin: &Admin) -> Status {
     if !status.joining {
         status.rivals = admin.cluster.rivals();
     }
-    status.warnings.splice(..0, status.rival_warnings());
     status
         .warnings
         .extend(admin.unbalanced(&view, &status.nodes));
     status.warnings.extend(admin.without_heartbeat(&view));
     status.signing = signing(admin, &status, &recent);
+    status.warnings.splice(..0, status.rival_warnings());
     status.not_baking = not_baking(&status);
     status
 }

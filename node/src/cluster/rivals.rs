@@ -176,6 +176,9 @@ impl Inner {
         if self.rivals.order.get().is_some() {
             return self.hear_when_stopped(sender, &card).await;
         }
+        if card.cluster.is_none() {
+            return;
+        }
         self.with_side(|side| {
             side.verify(sender, &mut card);
             let (met, mut cards) = (Arc::new(Met { sender, card }), self.rivals.cards.lock());

@@ -32,7 +32,7 @@ use crate::http_client::describe;
 
 /// How long a TLS handshake may take.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// What strangers cause is logged once in this time.
+/// In this time, strangers cause only a few lines in the log.
 const QUIET_TIME: Duration = Duration::from_secs(60);
 /// The maximum number of connections of one member. It needs three, and more after timeouts. Also
 /// the maximum number of handshakes with one address of a member.
@@ -98,7 +98,7 @@ pub async fn serve(
     };
     let of_members = Admission::new(MEMBERS_MAX, ONE_MEMBER_MAX);
     let of_strangers = Admission::new(STRANGERS_MAX, STRANGERS_MAX / 4);
-    let (crowded_at, failed_at) = (Mutex::default(), Arc::default());
+    let (crowded, failed) = (Lines::default(), Arc::<Lines>::default());
     let mut connections = JoinSet::new();
     loop {
         let (tcp, address) = match listener.accept().await {
@@ -116,15 +116,15 @@ pub async fn serve(
             false => &of_strangers,
         };
         let Ok(handshake) = places.admit(address.ip()) else {
-            if is_due(&crowded_at) {
+            if crowded.allow(1) {
                 tracing::warn!(%address, "peer port: connection closed, too many handshakes");
             }
             continue;
         };
-        let (acceptor, failed_at) = (acceptor.clone(), Arc::clone(&failed_at));
+        let (acceptor, failed) = (acceptor.clone(), Arc::clone(&failed));
         connections.spawn(async move {
             if let Err(error) = acceptor.serve(tcp, address.ip(), handshake).await
-                && (is_member || is_due(&failed_at))
+                && (is_member || failed.allow(10))
             {
                 tracing::info!(%address, "peer connection: {}", describe(error.as_ref()));
             }
@@ -132,13 +132,19 @@ pub async fn serve(
     }
 }
 
-/// Returns whether a line may be logged again, and notes that.
-fn is_due(logged_at: &Mutex<Option<Instant>>) -> bool {
-    let mut logged_at = logged_at.lock();
-    logged_at.take_if(|at| at.elapsed() > QUIET_TIME);
-    let is_due = logged_at.is_none();
-    logged_at.get_or_insert_with(Instant::now);
-    is_due
+/// When the last lines of one kind were logged.
+#[derive(Debug, Default)]
+struct Lines(Mutex<Vec<Instant>>);
+
+impl Lines {
+    /// Returns whether fewer than `most` lines were logged lately, and counts one more then.
+    fn allow(&self, most: usize) -> bool {
+        let mut times = self.0.lock();
+        times.retain(|at| at.elapsed() < QUIET_TIME);
+        let is_allowed = times.len() < most;
+        times.extend(is_allowed.then(Instant::now));
+        is_allowed
+    }
 }
 
 /// Lets a node of another cluster send one request, and only what it may.

@@ -289,7 +289,7 @@ async fn call_stranger(
         Err(_nobody) => return None,
     };
     let (_, tls) = stream.get_ref();
-    // Only a node knows this protocol. The address may belong to somebody else by now.
+    // Only a node knows this protocol. The address may have another owner by now.
     tls.alpn_protocol()?;
     let key = fingerprint_of(tls.peer_certificates()?.first()?);
     let deadline = Instant::now().checked_add(to_respond)?;

@@ -36,7 +36,16 @@ pub(super) async fn look(
     if status.me.is_none() {
         return Ok(());
     }
-    rivals(findings, status);
+    if status.has_given_way() && !status.rivals.is_empty() {
+        // Any other advice would keep this cluster going.
+        findings.add("", Cost::Stake, [status.signing.to_string()]);
+        return Ok(());
+    }
+    findings.add(
+        "no other cluster has shown your keys",
+        Cost::Stake,
+        status.rival_warnings(),
+    );
     let all = node.watermarks().await?.keys;
     let enabled: Vec<_> = all.iter().filter(|key| key.enrolled.enabled).collect();
     let hashes: Vec<_> = enabled.iter().map(|key| key.public_key_hash).collect();
@@ -79,6 +88,21 @@ pub(super) async fn look(
             closed_ports(&config, status).await,
         );
     }
+    votes(findings, &enabled);
+    backups(findings, machine, status);
+    Ok(())
+}
+
+/// Says what to do if the node is in no cluster.
+fn outside(status: &Status) -> Option<String> {
+    status.me.is_none().then(|| match (status.joining, status.rivals.first()) {
+        (true, _) => "This node waits to be added. On the machine that has invited it, run:\n  quorate invite".to_owned(),
+        (false, Some(rival)) => format!("This node is in no cluster, and {rival}."),
+        (false, None) => "This node is in no cluster. If it is your first, run:\n  quorate setup".to_owned(),
+    })
+}
+
+fn votes(findings: &mut Findings, enabled: &[&ExportedKey]) {
     let votes = enabled.iter().filter_map(|key| {
         voting_command(
             key.public_key_hash,
@@ -93,23 +117,6 @@ pub(super) async fn look(
             format!("Your baker cannot vote. To allow that and staking, run here:\n  {command}")
         }),
     );
-    backups(findings, machine, status);
-    Ok(())
-}
-
-/// Says what to do if the node is in no cluster.
-fn outside(status: &Status) -> Option<String> {
-    status.me.is_none().then(|| match (status.joining, status.rivals.first()) {
-        (true, _) => "This node waits to be added. On the machine that has invited it, run:\n  quorate invite".to_owned(),
-        (false, Some(rival)) => format!("This node is in no cluster, and {rival}."),
-        (false, None) => "This node is in no cluster. If it is your first, run:\n  quorate setup".to_owned(),
-    })
-}
-
-fn rivals(findings: &mut Findings, status: &Status) {
-    let mut rivals = status.rival_warnings();
-    rivals.retain(|text| !status.signing.reason.contains(text));
-    findings.add("no other cluster has shown your keys", Cost::Stake, rivals);
 }
 
 fn backups(findings: &mut Findings, machine: &Machine, status: &Status) {
@@ -173,7 +180,7 @@ fn signing(findings: &mut Findings, status: &Status, keys: &[&ExportedKey]) {
 fn nodes(findings: &mut Findings, status: &Status, watches: bool) {
     let rivals = status.rival_warnings();
     let old: Vec<_> = status.old_nodes.iter().map(|node| node.warning()).collect();
-    let single = (status.nodes.len() == 1 && rivals.is_empty()).then(|| format!("If {} fails, your baker gets no signature. For two more machines, run:\n  quorate invite", status.own_name()));
+    let single = (status.nodes.len() == 1).then(|| format!("If {} fails, your baker gets no signature. For two more machines, run:\n  quorate invite", status.own_name()));
     let next = if status.may_fail.is_some() {
         "invite"
     } else {
@@ -270,9 +277,6 @@ async fn bakers_keys(
             .find(|key| key.public_key_hash == hash)
             .map(|key| &key.enrolled)
         {
-            _ if rival.is_some_and(|it| status.rival_warnings().contains(&it.to_string())) => {
-                continue;
-            }
             _ if let Some(rival) = rival => format!("is not enabled here: {rival}."),
             None => "is not enrolled. Run here:\n  quorate key add".to_owned(),
             Some(policy) if !policy.enabled => {

@@ -111,7 +111,7 @@ impl Add {
             return Err(ExitError::failed(refused));
         }
         note(&format!("\nWARNING: {rival}."));
-        let question = "Two clusters with one key get you slashed. Is that node NOT yours?";
+        let question = "Two clusters with one key get you slashed. Continue anyway?";
         talk::require(question, false, &refused).await?;
         self.is_overruled.set(true);
         Ok(())

@@ -46,6 +46,11 @@ impl Setup {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         if !self.backup.is_empty() {
             let keys = read_backups(&self.backup)?.keys.into_values();
+            if keys.len() == 0 {
+                return Err(ExitError::failed(
+                    "this backup has no keys, so nothing was changed. Use a later one.",
+                ));
+            }
             let mut shared = keys.filter(|key| key.shared && key.enrolled.enabled);
             recover::check_not_shared(shared.next().map(|key| key.public_key_hash))?;
         }

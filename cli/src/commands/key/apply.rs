@@ -8,7 +8,7 @@ use node::input::{self, WRITTEN_BYTES_MAX};
 use tezos::PublicKey;
 
 use super::super::{output, with_node};
-use super::silence::Silence;
+use super::silence::{Silence, warn_of_rivals};
 use super::{check, old_signer};
 use crate::keys_file::plan::{self, Step};
 use crate::keys_file::{self, DeclaredKey, warnings};
@@ -61,8 +61,9 @@ async fn apply(
         return Ok(());
     }
     check_plan(&node, &now, &steps).await?;
-    let enabled = steps.iter().filter_map(Step::enables);
-    old_signer::check_off(&[], &enabled.collect::<Vec<_>>(), &now).await?;
+    let enabled: Vec<_> = steps.iter().filter_map(Step::enables).collect();
+    old_signer::check_off(&[], &enabled, &now).await?;
+    warn_of_rivals(&node, &enabled).await?;
     for line in steps.iter().flat_map(|step| &step.description) {
         output::line(line);
     }

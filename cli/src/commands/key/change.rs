@@ -15,7 +15,7 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::super::args::PolicyArgs;
 use super::super::{output, with_node};
-use super::silence::Silence;
+use super::silence::{Silence, warn_of_rivals};
 use super::{check, old_signer};
 use crate::keys_file::{describe, warnings};
 
@@ -174,6 +174,7 @@ impl Enable {
             let enrolled = args.enrolled(&reports)?;
             let mut generation = args.generation.unwrap_or(enrolled.generation);
             old_signer::check_off(&[], &[key], &reports).await?;
+            warn_of_rivals(&node, &[key]).await?;
             let enable = OperatorCommand::Enable { key, generation };
             let question = format!("Sign with {key} again? No other signer may use this key.");
             output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes)?;

@@ -243,6 +243,7 @@ impl Args {
         };
         let keys: Vec<_> = steps.iter().filter_map(Step::enables).collect();
         old_signer::check_off(&self.old_signer, &keys, now).await?;
+        super::silence::warn_of_rivals(node, &keys).await?;
         for step in steps {
             step.description.iter().for_each(|line| output::note(line));
             if let OperatorCommand::Enroll(wanted) = &step.command

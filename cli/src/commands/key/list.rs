@@ -9,6 +9,7 @@ use tezos::Round;
 
 use super::super::{output, with_node};
 use super::shares::EXPERIMENTAL;
+use super::silence::warn_of_rivals;
 use crate::keys_file::describe;
 
 /// Prints all keys.
@@ -17,11 +18,13 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     if json {
         return output::json(&reports);
     }
+    let keys: Vec<_> = reports.keys.iter().map(|key| key.public_key_hash).collect();
+    let has_rival = with_node(file, async |node| warn_of_rivals(&node, &keys).await)?;
     if reports.keys.is_empty() {
         output::line("no keys; create one with `quorate key generate`, or import one");
     }
     for key in &reports.keys {
-        print(key);
+        print(key, has_rival.contains(&key.public_key_hash));
     }
     if reports.keys.iter().any(|key| key.shared.is_some()) {
         output::note(EXPERIMENTAL);
@@ -29,7 +32,8 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     Ok(())
 }
 
-fn print(report: &KeyReport) {
+/// Beside a rival, the next command is in the warning.
+fn print(report: &KeyReport, has_rival: bool) {
     let (hash, public_key) = (report.public_key_hash, &report.public_key);
     output::line(&format!("{hash}  {public_key}"));
     let secret = match (&report.shared, report.loaded) {
@@ -38,9 +42,12 @@ fn print(report: &KeyReport) {
         (None, false) => "no secret key on this node".to_owned(),
     };
     let Some(enrolled) = &report.enrolled else {
-        output::line(&format!(
-            "  not enrolled, {secret}; run `quorate key enroll`"
-        ));
+        let next = if has_rival {
+            ""
+        } else {
+            "; run `quorate key enroll`"
+        };
+        output::line(&format!("  not enrolled, {secret}{next}"));
         return;
     };
     let state = match enrolled.enabled {
@@ -49,7 +56,7 @@ fn print(report: &KeyReport) {
     };
     let generation = enrolled.generation;
     output::line(&format!("  {state}, {secret}, generation {generation}"));
-    if !enrolled.enabled {
+    if !enrolled.enabled && !has_rival {
         output::line(&format!(
             "  next: `quorate key enable {hash}` signs with it again, if no other signer has it"
         ));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use node::admin::{AdminClient, KeyPolicyReport};
-use node::cluster::Rival;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
@@ -13,6 +12,7 @@ use raft_store::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::enroll::{MARGIN, first_level};
+use crate::commands::output;
 
 /// What is known for the silent levels.
 #[derive(Debug)]
@@ -25,8 +25,19 @@ pub(super) struct Silence {
     unwatched: Option<String>,
     /// The keys that another signer has used, and where.
     stopped: BTreeMap<PublicKeyHash, ChainId>,
-    /// The nodes of other clusters that say they have a key.
-    rivals: Vec<Rival>,
+}
+
+/// Warns if another cluster says that it has one of these keys. Returns the keys for which one does.
+pub(super) async fn warn_of_rivals(
+    node: &AdminClient,
+    keys: &[PublicKeyHash],
+) -> Result<Vec<PublicKeyHash>, ExitError> {
+    let mut rivals = node.status().await?.rivals;
+    rivals.retain(|rival| keys.contains(&rival.key));
+    for rival in &rivals {
+        output::note(&format!("WARNING: {rival}"));
+    }
+    Ok(rivals.iter().map(|rival| rival.key).collect())
 }
 
 impl Silence {
@@ -52,13 +63,11 @@ impl Silence {
         if let Some(head) = head {
             first = Ok(ask(head).await.map_err(ExitError::failed)?);
         }
-        let status = node.status().await?;
-        let keys = status.keys.into_iter();
+        let keys = node.status().await?.keys.into_iter();
         let stopped = keys.filter_map(|key| Some((key.key, key.other_signer?.chain)));
         Ok(Self {
             chain: head.or(configured.as_ref()).map(OctezNode::chain),
             stopped: stopped.collect(),
-            rivals: status.rivals,
             first,
             unwatched,
         })
@@ -91,11 +100,7 @@ impl Silence {
                  octez-node, or run `quorate key enable {key} --head {chain}=URL` with another one\nnothing was changed"
             )));
         }
-        let rival = self.rivals.iter().find(|rival| rival.key == key);
-        let rival = rival
-            .map(|rival| format!("warning: {rival}\n"))
-            .unwrap_or_default();
-        let silence = match (silent, &self.unwatched) {
+        Ok(match (silent, &self.unwatched) {
             (Ok(first), None) => format!(
                 "{key} stays silent until level {first}. If another signer still uses it, it is disabled again"
             ),
@@ -105,8 +110,7 @@ impl Silence {
             (Err(why), _) => format!(
                 "warning: {key} signs immediately, without first looking for another signer: {why}"
             ),
-        };
-        Ok(format!("{rival}{silence}"))
+        })
     }
 
     /// Raises the first level of a new key to the head: an old file does not know what was signed since. Returns what

@@ -17,7 +17,7 @@ use raft_store::policy::StopRequest;
 use raft_store::runtime::within;
 use raft_store::state::NodeStatus;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::MEETING_TIME;
 use super::card::{Card, Claim, NODES_MAX};
@@ -196,23 +196,39 @@ impl Inner {
         card
     }
 
-    /// Calls an address once a second.
+    /// Calls an address once a second, or twice if a lost node is missing there.
     pub(super) async fn keep_calling(self: Arc<Self>, address: String) {
-        let mut tick = interval(CALL_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tick.tick().await;
-            self.exchange_cards(&address).await;
+            let missing = self.with_side(|side| {
+                let mut nodes = side.lost_clusters().flat_map(|(_, lost)| lost.missing());
+                nodes
+                    .find(|(_, node)| node.address == address)
+                    .map(|(_, node)| node.fingerprint)
+            });
+            let pause = missing.map_or(CALL_INTERVAL, |_| self.times.hello_interval);
+            tokio::join!(self.exchange_cards(&address, missing), sleep(pause));
         }
     }
 
-    async fn exchange_cards(self: &Arc<Self>, address: &str) -> Option<()> {
+    async fn exchange_cards(
+        self: &Arc<Self>,
+        address: &str,
+        missing: Option<Fingerprint>,
+    ) -> Option<()> {
         let body = codec::encode(&self.card().await).ok()?;
-        let (key, answer) = self.call_stranger(address, RequestKind::Card, body).await?;
-        let mut card = match answer {
-            Ok(answer) => read(&answer.body).ok()?,
-            Err(CallError::NotHandled(_)) => self.call_earlier(address, key).await?,
-            Err(CallError::Unknown(_)) => return None,
+        // At the same time, because a lost node of 0.6.0 waits only two seconds for its order.
+        let earlier = async { self.call_earlier(address, missing?).await };
+        let (called, earlier) = tokio::join!(
+            self.call_stranger(address, RequestKind::Card, body),
+            earlier
+        );
+        let (key, mut card) = match (called, missing.zip(earlier)) {
+            (Some((key, Ok(answer))), _) => (key, read(&answer.body).ok()?),
+            (_, Some(earlier)) => earlier,
+            (Some((key, Err(CallError::NotHandled(_)))), None) => {
+                (key, self.call_earlier(address, key).await?)
+            }
+            (Some((_, Err(CallError::Unknown(_)))) | None, None) => return None,
         };
         address.clone_into(&mut card.address);
         self.hear(key, card).await;

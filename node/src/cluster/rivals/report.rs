@@ -50,8 +50,8 @@ impl fmt::Display for Rival {
             ),
             Verdict::Warn | Verdict::Page => write!(
                 out,
-                "the node at {at} says that it has {key} too. If both sign, you get slashed. If it is yours, switch it \
-                 off. If not, block it"
+                "the node at {at} says that it has {key} too, without a proof, so this cluster continues. If both sign, you get \
+                 slashed. If it is yours, switch it off. If not, block it"
             ),
             Verdict::GiveWay | Verdict::Disable => write!(
                 out,
@@ -86,6 +86,11 @@ impl Cluster {
                 .iter()
                 .flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
             let rivals = claims.filter_map(|(met, claim)| {
+                // A key for all chains is new on each unused one, which is no news.
+                let mut others = met.card.claims.iter().filter(|it| it.chain.is_some());
+                if claim.chain.is_none() && others.any(|it| it.key == claim.key) {
+                    return None;
+                }
                 let verdict = side.weigh(met.sender, &met.card, claim)?;
                 // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
                 let passes = verdict == Verdict::Close

@@ -223,7 +223,7 @@ impl Side<'_> {
         self.lost_clusters().find(|(_, lost)| has(lost))
     }
 
-    /// Returns the lost clusters. Version 0.6.0 let a cluster be one of its own.
+    /// Returns the lost clusters. With 0.6.0, a cluster could list itself.
     pub(super) fn lost_clusters(&self) -> impl Iterator<Item = ([u8; 16], &LostCluster)> {
         let all = self
             .state

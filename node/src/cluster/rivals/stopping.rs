@@ -72,11 +72,13 @@ impl Inner {
                 self.rivals.memory.lock().add_to(&mut card.claims);
             }
         }
+        if mutant::active(Mutant::OrderNotPassedOn) {
+            card.orders.clear();
+        }
         let members = card
             .members
             .values()
             .filter(|it| it.address != self.address);
-        let members = members.filter(|_| !mutant::active(Mutant::OrderNotPassedOn));
         let calls = members.map(|member| Arc::clone(&self).keep_calling(member.address.clone()));
         let calls = join_all(calls);
         self.rivals.last_card.send_replace(Some(card));
