@@ -35,6 +35,7 @@ pub(super) struct Known {
 struct Signed {
     content: u64,
     node: Node,
+    /// That node, the members that it reached, and those that have got their log since.
     side: BTreeSet<Node>,
     is_earlier: bool,
 }
@@ -58,6 +59,7 @@ pub(super) struct Judge {
     met: BTreeMap<[i32; 2], Duration>,
     signed: BTreeMap<u32, Signed>,
     pub(super) outcome: Outcome,
+    is_shared: bool,
 }
 
 impl Judge {
@@ -81,17 +83,25 @@ impl Judge {
 
     /// Notes who can meet now.
     pub(super) fn update(&mut self, is_shared: bool) {
-        let (mut met, mut handovers) = (BTreeMap::new(), Vec::new());
+        self.is_shared = is_shared;
+        let (mut met, mut handovers, mut members) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (one, other) in self.pairs() {
             let pair = [one.pid, other.pid];
             met.insert(pair, self.met.get(&pair).copied().unwrap_or(self.clock));
-            // A lost node names its members when it stops. The order to stop needs the whole key.
-            let orders = self.signs_from(one).is_some() && !is_shared;
-            if orders && self.has_recovered(one, other) && !one.is_earlier && !other.is_earlier {
+            if one.reaches(other) && other.reaches(one) && other.has_majority {
+                members.push([one.node.clone(), other.node.clone()]);
+            }
+            // A lost node names its members when it stops.
+            if self.orders(one, other) && !other.is_earlier {
                 handovers.push((one.node.clone(), other.members.clone()));
             }
         }
         self.met = met;
+        for signed in self.signed.values_mut() {
+            let heirs = members.iter().filter(|[one, _]| signed.side.contains(one));
+            let heirs: Vec<_> = heirs.map(|[_, heir]| heir.clone()).collect();
+            signed.side.extend(heirs);
+        }
         for (node, members) in handovers {
             self.known
                 .entry(node)
@@ -129,6 +139,14 @@ impl Judge {
             .get(&view.node)?
             .first_level
             .filter(|_| view.has_majority)
+    }
+
+    /// Returns whether one node can order the other to stop. That needs the whole key.
+    fn orders(&self, one: &View, other: &View) -> bool {
+        self.signs_from(one).is_some()
+            && !self.is_shared
+            && !one.is_earlier
+            && self.has_recovered(one, other)
     }
 
     fn has_recovered(&self, one: &View, other: &View) -> bool {
@@ -215,13 +233,14 @@ impl Judge {
             let met = side.iter().filter_map(|view| self.met(knower, view)).max();
             Knower {
                 is_lost: side.iter().any(|view| self.has_recovered(view, knower)),
+                orders: self.orders(knower, by),
                 met: met.map(|met| met.saturating_sub(waited)),
             }
         });
         let is_complete = by.has_majority && side.len() == by.answering.len();
         let ages: Option<Vec<_>> = side.iter().map(|view| view.age()).collect();
         let case = Case {
-            is_one_node: first.node == second.node,
+            is_one_node: first.side.contains(&second.node),
             is_before_cluster: self
                 .created
                 .get(&by.cluster)

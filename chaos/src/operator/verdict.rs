@@ -10,6 +10,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(3);
 /// What is known about two signatures. A side is the node that answered, and the members that it reached.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Case {
+    /// The node that answered the second time has the first signature in its log.
     pub(super) is_one_node: bool,
     /// The chain had passed the level before the second cluster was created.
     pub(super) is_before_cluster: bool,
@@ -27,6 +28,8 @@ pub(super) struct Case {
 pub(super) struct Knower {
     /// The second side has recovered the cluster of this node.
     pub(super) is_lost: bool,
+    /// It can order the node that answered the second time to stop.
+    pub(super) orders: bool,
     /// For how long it could meet the second side, or since one of them has regained its majority.
     /// `None` if the network separates them, or neither knows the address of the other.
     pub(super) met: Option<Duration>,
@@ -43,7 +46,8 @@ const CANNOT_MEET: Verdict = Verdict::Excused("they cannot meet");
 const NOBODY_KNOWS: Verdict = Verdict::Excused("nobody who knows is running");
 const JUST_MET: Verdict = Verdict::Excused("they have only just met");
 const EARLIER: Verdict = Verdict::Excused("a side runs the earlier program");
-const ONE_NODE: Verdict = Verdict::Broken("one node signed twice");
+const ONE_NODE: Verdict =
+    Verdict::Broken("signed twice, by a node that has the first signature in its log");
 const OLD_LEVEL: Verdict =
     Verdict::Broken("signed twice, at a level from before the cluster existed");
 const AT_START: Verdict = Verdict::Broken("signed twice, right after a start");
@@ -56,6 +60,13 @@ impl Case {
         let counting = knowers.filter(|knower| knower.is_lost || !self.first_is_earlier);
         match counting.map(|knower| knower.met).max() {
             _ if self.is_one_node => ONE_NODE,
+            _ if self
+                .knowers
+                .iter()
+                .any(|it| it.orders && it.met >= Some(GRACE)) =>
+            {
+                MET
+            }
             _ if self.second_is_earlier => EARLIER,
             _ if self.is_before_cluster => OLD_LEVEL,
             _ if self.knowers.is_empty() => NOBODY_KNOWS,
@@ -77,6 +88,7 @@ mod tests {
     fn verdict(met: &[Option<u64>], change: impl FnOnce(&mut Case)) -> Verdict {
         let knowers = met.iter().map(|met| Knower {
             is_lost: false,
+            orders: false,
             met: met.map(Duration::from_secs),
         });
         let mut case = Case {
@@ -123,5 +135,9 @@ mod tests {
         let lost =
             |case: &mut Case| (case.first_is_earlier, case.knowers[0].is_lost) = (true, true);
         assert_eq!(verdict(&met, lost), MET);
+        let ordered =
+            |case: &mut Case| (case.second_is_earlier, case.knowers[0].orders) = (true, true);
+        assert_eq!(verdict(&met, ordered), MET);
+        assert_eq!(verdict(&[Some(2)], ordered), EARLIER);
     }
 }
