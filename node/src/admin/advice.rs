@@ -7,7 +7,7 @@ use raft_store::state::NodeStatus;
 
 use super::signing::{Outlook, Signing};
 use super::types::{NodeReport, Status};
-use crate::cluster::Verdict;
+use crate::cluster::{Rival, Verdict};
 use crate::exit::{Exit, ExitError};
 use crate::peers::tls_transport::OTHER_VERSION;
 
@@ -90,22 +90,34 @@ impl Status {
     /// Says what to do about the first rivals. A key that has moved to another cluster is no problem while
     /// this one has others. The first line of the status is not repeated.
     pub fn rival_warnings(&self) -> Vec<String> {
-        let has_no_key = self.nodes.iter().all(|node| node.can_sign.is_empty());
         let rivals = self
             .rivals
             .iter()
-            .filter(|rival| has_no_key || rival.verdict >= Verdict::Warn);
+            .filter(|rival| self.has_no_key() || rival.verdict >= Verdict::Warn);
         let texts = rivals.take(RIVALS_SHOWN).map(ToString::to_string);
         texts
             .filter(|text| !self.signing.reason.contains(text))
             .collect()
     }
 
+    /// Returns the rival that has the key instead, if this cluster has no enabled one.
+    pub fn rival_instead(&self) -> Option<&Rival> {
+        let is_ours =
+            |rival: &&Rival| self.keys.is_empty() || self.keys.iter().any(|it| it.key == rival.key);
+        self.rivals
+            .iter()
+            .find(is_ours)
+            .filter(|_| self.has_no_key())
+    }
+
     /// Returns whether this cluster has no enabled key, because another one signs instead.
     pub fn has_given_way(&self) -> bool {
         let is_found = self.keys.iter().any(|key| key.other_signer.is_some());
+        self.has_no_key() && is_found || self.rival_instead().is_some()
+    }
+
+    pub(super) fn has_no_key(&self) -> bool {
         self.nodes.iter().all(|node| node.can_sign.is_empty())
-            && (is_found || !self.rivals.is_empty())
     }
 
     /// Returns the first reason why this node gets no signature, whatever the baker asks for.
@@ -114,7 +126,7 @@ impl Status {
         let here = "your baker gets no signatures from this node";
         let bad = |title, reason: String| Some(Signing::new(Outlook::Bad, title, reason));
         let wait = |title, reason: String| Some(Signing::new(Outlook::Warning, title, reason));
-        if let Some(rival) = self.rivals.first().filter(|_| self.has_given_way()) {
+        if let Some(rival) = self.rival_instead() {
             return bad(here, rival.to_string());
         }
         if let Some(next) = self.bootstrap_next() {
@@ -178,9 +190,8 @@ impl Status {
         if let Some(next) = self.bootstrap_next() {
             return format!("no majority yet: {next}");
         }
-        let mut nodes = self.nodes.iter();
-        if self.may_fail.is_some() && nodes.all(|node| node.can_sign.is_empty()) {
-            return match self.rivals.is_empty() {
+        if self.may_fail.is_some() && self.has_no_key() {
+            return match self.rival_instead().is_none() {
                 true => "no key may sign; `quorate key list` shows the next command for each",
                 false => "no key may sign here",
             }
@@ -226,7 +237,7 @@ impl Status {
     /// Says what to do next, if there is anything.
     pub fn advice(&self) -> Vec<String> {
         let mut advice = Vec::new();
-        if !self.bootstrap_on.is_empty() || self.has_given_way() && !self.rivals.is_empty() {
+        if !self.bootstrap_on.is_empty() || self.rival_instead().is_some() {
             return advice;
         }
         if self.backup_age_s.is_none() {

@@ -102,8 +102,7 @@ fn not_baking(status: &Status) -> Option<String> {
     if status.me.is_none() || status.stake_at_risk().is_some() || status.cannot_sign().is_some() {
         return Some(status.signing.to_string());
     }
-    let has_no_key = status.nodes.iter().all(|node| node.can_sign.is_empty());
-    if has_no_key || status.keys_without_signer() > 0 {
+    if status.has_no_key() || status.keys_without_signer() > 0 {
         return Some(status.summary());
     }
     status.keys.iter().find_map(|key| key.problem.clone())

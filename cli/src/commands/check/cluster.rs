@@ -36,7 +36,7 @@ pub(super) async fn look(
     if status.me.is_none() {
         return Ok(());
     }
-    if status.has_given_way() && !status.rivals.is_empty() {
+    if status.rival_instead().is_some() {
         // Any other advice would keep this cluster going.
         findings.add("", Cost::Stake, [status.signing.to_string()]);
         return Ok(());

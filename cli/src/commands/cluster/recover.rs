@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use node::admin::{
     AdminClient, EXPORT_FORMAT, Status, WatermarkExport, check_no_token_has, duration,
 };
-use node::cluster::{Claim, card_at};
+use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
@@ -194,7 +194,7 @@ pub(in crate::commands) fn check_new(status: &Status, old: &OldCluster) -> Resul
     }
 }
 
-/// Checks that no majority of the disks survived, that no old node runs, and that no other cluster works at an old address. The node with this
+/// Checks that no majority of the disks survived, and that no node at an old address has the keys. The node with this
 /// status and its new cluster do not count.
 pub(in crate::commands) async fn check_off(
     old: &OldCluster,
@@ -223,23 +223,25 @@ pub(in crate::commands) async fn check_off(
         }
         let mut claims = card.claims.iter();
         let claim = claims.find(|claim| claim.enabled && old.keys.contains_key(&claim.key));
-        let (works, is_old) = (
-            !card.majority.is_empty(),
-            old.voters.values().any(|voter| voter.fingerprint == key),
-        );
-        let invite = "that cluster works, so run `quorate invite` there to add this machine";
-        let (name, address) = (name(id, node), &node.address);
-        return Err(ExitError::failed(match claim {
-            _ if is_old && works => format!("{name} of the old cluster is running; {invite}"),
-            _ if is_old => format!(
-                "{name} of the old cluster is running; switch it off permanently, then try again"
+        let (what, foreign) = match claim {
+            _ if old.voters.values().any(|voter| voter.fingerprint == key) => (
+                format!("{} of the old cluster is running", name(id, node)),
+                "",
             ),
-            Some(Claim { key, .. }) if works => format!(
-                "the node at {address} is in another cluster that has {key}; {invite}. If that address is no longer yours, block it"
+            Some(claim) => (
+                format!(
+                    "the node at {} is in another cluster that has {}",
+                    node.address, claim.key
+                ),
+                ". If that address is no longer yours, block it",
             ),
-            // Without a majority, it signs nothing, and the status will name it.
-            Some(_) | None => continue,
-        }));
+            None => continue,
+        };
+        let next = match card.majority.is_empty() {
+            true => "look at its other nodes, switch it off permanently, then try again",
+            false => "that cluster works, so run `quorate invite` there to add this machine",
+        };
+        return Err(ExitError::failed(format!("{what}; {next}{foreign}")));
     }
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! `quorate key add` and `quorate key send`, whose steps `quorate setup` shares.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use node::cluster::Rival;
 use node::exit::ExitError;
 use node::invitation::short;
 use node::octez_node::OctezNode;
@@ -43,9 +44,9 @@ pub(in crate::commands) struct Add {
     /// Say yes: no other signer uses the key, and the other machines are yours
     #[arg(long)]
     pub(super) yes: bool,
-    /// Whether a person has said that the node of another cluster is a stranger.
+    /// The rivals that a person has overruled.
     #[arg(skip)]
-    is_overruled: Cell<bool>,
+    overruled: RefCell<Vec<Rival>>,
 }
 
 impl Add {
@@ -102,7 +103,8 @@ impl Add {
         keys: &[PublicKeyHash],
     ) -> Result<(), ExitError> {
         let mut rivals = machine.node()?.status().await?.rivals.into_iter();
-        let Some(rival) = rivals.find(|it| keys.contains(&it.key) && !self.is_overruled.get())
+        let Some(rival) =
+            rivals.find(|it| keys.contains(&it.key) && !self.overruled.borrow().contains(it))
         else {
             return Ok(());
         };
@@ -113,7 +115,7 @@ impl Add {
         note(&format!("\nWARNING: {rival}."));
         let question = "Two clusters with one key get you slashed. Continue anyway?";
         talk::require(question, false, &refused).await?;
-        self.is_overruled.set(true);
+        self.overruled.borrow_mut().push(rival);
         Ok(())
     }
 

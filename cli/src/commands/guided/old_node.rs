@@ -63,7 +63,7 @@ pub(super) async fn is_member_with(
         .map(|node| &node.name)
         .collect();
     let next = match (others.as_slice(), keys.first()) {
-        ([first, .., last], _) if status.rivals.is_empty() => {
+        ([first, .., last], _) => {
             format!("on {first} first: quorate cluster remove {name} {last}")
         }
         (_, Some(key)) => format!("here first: quorate key disable {key}"),

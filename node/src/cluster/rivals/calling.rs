@@ -216,22 +216,28 @@ impl Inner {
         missing: Option<Fingerprint>,
     ) -> Option<()> {
         let body = codec::encode(&self.card().await).ok()?;
-        // At the same time, because a lost node of 0.6.0 waits only two seconds for its order.
-        let earlier = async { self.call_earlier(address, missing?).await };
-        let (called, earlier) = tokio::join!(
-            self.call_stranger(address, RequestKind::Card, body),
-            earlier
-        );
-        let (key, mut card) = match (called, missing.zip(earlier)) {
-            (Some((key, Ok(answer))), _) => (key, read(&answer.body).ok()?),
-            (_, Some(earlier)) => earlier,
-            (Some((key, Err(CallError::NotHandled(_)))), None) => {
-                (key, self.call_earlier(address, key).await?)
-            }
-            (Some((_, Err(CallError::Unknown(_)))) | None, None) => return None,
+        let hear = async |key, card| {
+            let address = address.to_owned();
+            self.hear(key, Card { address, ..card }).await;
         };
-        address.clone_into(&mut card.address);
-        self.hear(key, card).await;
+        // Returns the key of a node that knows no cards.
+        let refused = async {
+            match self.call_stranger(address, RequestKind::Card, body).await? {
+                (key, Ok(answer)) => hear(key, read(&answer.body).ok()?).await,
+                (key, Err(CallError::NotHandled(_))) => return Some(key),
+                (_, Err(CallError::Unknown(_))) => {}
+            }
+            None
+        };
+        // At the same time, because a lost node of 0.6.0 waits only two seconds for its order.
+        let earlier = async { missing.zip(self.call_earlier(address, missing?).await) };
+        let (key, card) = match tokio::join!(refused, earlier) {
+            (refused, Some((key, card))) if refused.is_some() || !card.stopped.is_empty() => {
+                (key, card)
+            }
+            (refused, _) => (refused?, self.call_earlier(address, refused?).await?),
+        };
+        hear(key, card).await;
         Some(())
     }
 

@@ -88,10 +88,13 @@ impl Cluster {
             let rivals = claims.filter_map(|(met, claim)| {
                 // A key for all chains is new on each unused one, which is no news.
                 let mut others = met.card.claims.iter().filter(|it| it.chain.is_some());
-                if claim.chain.is_none() && others.any(|it| it.key == claim.key) {
-                    return None;
-                }
-                let verdict = side.weigh(met.sender, &met.card, claim)?;
+                let is_used = claim.chain.is_none() && others.any(|it| it.key == claim.key);
+                let chains = side
+                    .chains_of(&met.card, claim)
+                    .filter(|chain| chain.is_some() || !is_used);
+                let verdicts =
+                    chains.filter_map(|chain| side.verdict((met.sender, &met.card), claim, chain));
+                let verdict = verdicts.max()?;
                 // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
                 let passes = verdict == Verdict::Close
                     || verdict == Verdict::Disable && met.card.cluster == side.cluster;

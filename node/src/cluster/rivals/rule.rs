@@ -21,7 +21,7 @@ use raft_store::command::OperatorCommand;
 use raft_store::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
 use raft_store::member::Fingerprint;
 use raft_store::mutant::{self, Mutant};
-use raft_store::state::{EnrolledKey, NodeStatus, State};
+use raft_store::state::{Chains, EnrolledKey, NodeStatus, State};
 use serde::{Deserialize, Serialize};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
@@ -141,14 +141,7 @@ impl Side<'_> {
             return Some(Verdict::Close);
         }
         if !will_stop && self.is_proof(theirs) {
-            // An old signature for an unused chain must not stop the one on which the key signs.
-            let is_unused = ours.as_ref().is_some_and(|ours| ours.highest.is_none())
-                && key.is_some_and(|key| !key.watermarks.is_empty());
-            return Some(if is_unused {
-                Verdict::Wait
-            } else {
-                Verdict::Disable
-            });
+            return Some(Verdict::Disable);
         }
         // Without a majority, a node of this cluster is only behind.
         if has_stopped || !theirs.enabled || is_same_cluster && !has_majority {
@@ -172,17 +165,26 @@ impl Side<'_> {
 
     /// Returns the verdict that weighs most for a claim.
     pub(super) fn weigh(&self, sender: Fingerprint, card: &Card, claim: &Claim) -> Option<Verdict> {
+        let verdicts = self.chains_of(card, claim);
+        verdicts
+            .filter_map(|chain| self.verdict((sender, card), claim, chain))
+            .max()
+    }
+
+    /// Returns the chains for which a claim counts.
+    pub(super) fn chains_of(
+        &self,
+        card: &Card,
+        claim: &Claim,
+    ) -> impl Iterator<Item = Option<ChainId>> {
         let key = self
             .state
             .keys
             .get(&claim.key)
             .filter(|_| claim.chain.is_none());
         let ours = key.into_iter().flat_map(chains);
-        let ours = ours.filter(|chain| card.claim(claim.key, *chain) == Some(claim));
-        let verdicts = ours
-            .chain([claim.chain])
-            .map(|chain| self.verdict((sender, card), claim, chain));
-        verdicts.max().flatten()
+        let ours = ours.filter(move |chain| card.claim(claim.key, *chain) == Some(claim));
+        ours.chain([claim.chain])
     }
 
     /// Removes from a card the signatures that prove nothing, and what would only cost time.
@@ -262,8 +264,12 @@ fn newer(key: &EnrolledKey, last: &LastSigned) -> Option<ConsensusMessage> {
     let message = last.message().filter(|_| key.enabled)?;
     let (chain, level) = (message.chain(), message.level_round().level);
     let highest = key.highest(chain).map(|highest| highest.level);
+    // The first level for all chains says nothing about one that the key does not use.
+    let is_unused = matches!(key.policy.chains, Chains::Any { .. })
+        && highest.is_none()
+        && !key.watermarks.is_empty();
     let is_recent = level >= key.policy.chains.first_level(chain)? && Some(level) >= highest;
-    (is_recent && !key.may_have_signed(&message)).then_some(message)
+    (is_recent && !is_unused && !key.may_have_signed(&message)).then_some(message)
 }
 
 fn is_signed(key: &EnrolledKey, last: &LastSigned) -> bool {

@@ -2,7 +2,7 @@
 
 use raft_store::command::Edit;
 use raft_store::member::Member;
-use raft_store::state::{Chains, HighWatermark, WatermarkState};
+use raft_store::state::{HighWatermark, WatermarkState};
 use tezos::{Curve, Digest, SecretKey};
 
 use super::*;
@@ -216,7 +216,7 @@ fn an_old_signature_of_an_unused_chain_disables_nothing() {
     ours.key()
         .watermarks
         .insert((ChainId([1; 4]), Kind::Attestation), watermark);
-    assert_eq!(ours.hears(card), Some(Verdict::Wait));
+    assert_eq!(ours.hears(card), Some(Verdict::GiveWay));
 }
 
 #[test]
