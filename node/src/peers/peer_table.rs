@@ -130,7 +130,11 @@ impl PeerTable {
         }
         // A trusted boot is one process, which loses nothing. An acknowledgment of its own may have
         // overtaken its hello. So only another boot must have what was acknowledged.
-        if state.trusted != Some(hello.boot) {
+        // An earlier boot is refused in any case. Its last hello may come late, and must not raise the record
+        // above a hello of the trusted one that is still on its way.
+        let is_next =
+            |trusted: Boot| trusted != hello.boot && trusted.counter <= hello.boot.counter;
+        if state.trusted.is_none_or(is_next) {
             self.record_acknowledged(state, peer.id, leadership);
             if let Some(reason) = state.lost_entry(hello, leadership) {
                 return PeerTrust::RolledBack(reason);

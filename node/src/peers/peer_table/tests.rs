@@ -40,3 +40,20 @@ fn a_hello_from_before_a_restart_is_no_sign_of_lost_data_r11() {
     assert!(!restarted.is_trusted(2));
     assert_eq!(boots(&restarted, late), PeerTrust::Trusted);
 }
+
+#[test]
+fn late_hellos_of_two_boots_are_no_sign_of_lost_data_r11() {
+    let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
+    let (vote, committed) = (Vote::new(1, 1), id(1, 9));
+    let receive = |counter, sequence| {
+        let mut hello = hello(2, id(1, 5), id(1, 5));
+        hello.boot.counter = counter;
+        let (key, leadership) = (hello.fingerprint, Some(Leadership { vote, committed }));
+        let numbered = NumberedHello { sequence, hello };
+        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, leadership)
+    };
+    assert_eq!(receive(2, 1), PeerTrust::Trusted);
+    table.acknowledged(2, vote, committed.unwrap());
+    assert_ne!(receive(1, 7), PeerTrust::Trusted);
+    assert_eq!(receive(2, 2), PeerTrust::Trusted);
+}
