@@ -8,7 +8,7 @@ use super::person::Person;
 use super::view::{list, text};
 
 /// How often the operator asks for advice at the end.
-const ROUNDS: usize = 8;
+const ROUNDS: usize = 12;
 
 /// What a text can advise, from the mildest to the most drastic.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -189,12 +189,24 @@ impl Person<'_> {
             for (_, number) in options.extract_if(.., |(advice, _)| *advice == Advice::Start) {
                 lab.machine(number).map(Machine::start).transpose()?;
             }
+            // This advice is only for the case that no cluster is left.
+            let works = lab
+                .judge
+                .lock()
+                .views
+                .values()
+                .any(|view| view.has_majority);
+            options.retain(|(advice, _)| *advice != Advice::SetupBackup || !works);
             let count = |option: &(Advice, u8)| tried.iter().filter(|it| *it == option).count();
             let options = options.into_iter().filter(|option| count(option) < 2);
             let Some((advice, number)) = options.min_by_key(|option| (count(option), *option))
             else {
                 break;
             };
+            // "Switch it off, then try again."
+            if let Advice::SwitchOff(_) = advice {
+                tried.clear();
+            }
             tried.push((advice, number));
             lab.machine(number)
                 .map(|machine| self.follow(machine, advice))

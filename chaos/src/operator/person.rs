@@ -260,7 +260,9 @@ impl<'a> Person<'a> {
             };
             is_changed |= has_joined && self.lab.wait(4, || members() != before && all_vote());
         }
-        match is_changed {
+        // "When both have joined": one node cannot sign with a shared key.
+        let is_alone = self.lab.is_shared && list(&member.status(), "/nodes").len() == 1;
+        match is_changed && !is_alone {
             true => self.update_balancer(member),
             false => Ok(()),
         }
