@@ -72,7 +72,7 @@ fn off(machine: &Machine, config: &Config, error: &ExitError) -> String {
     let why = machine.why_off();
     if why.contains("quorate init --again") || why.contains("leave it stopped") {
         return format!(
-            "This node cannot start: {why}\nTo replace it with this or another machine, run on a node that works:\n  quorate invite\nIf no node can start, run here in a terminal:\n  quorate setup --backup FILE"
+            "This node cannot start: {why}\nTo replace it with this or another machine, run on a node that works:\n  quorate invite\nIf no node can start, switch all others off permanently, then run on one machine only:\n  quorate setup --backup FILE"
         );
     }
     let is_full = rustix::fs::statvfs(&config.data_dir)
