@@ -221,10 +221,7 @@ impl SignPath {
     async fn decide_and_finish(&self, context: &mut RequestContext<'_>) -> Reply {
         let mut reply = self.decide(context).await.unwrap_or_else(Reply::Failed);
         if let Reply::Refused(refused) = &reply
-            && let Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. } =
-                refused.refusal
-            && let Some((chain, ..)) = refused.consensus
-            && let Some(failed) = self.cluster.signed_elsewhere(refused.key, chain)
+            && let Some(failed) = self.cluster.signed_elsewhere(refused)
         {
             reply = failed.into();
         }

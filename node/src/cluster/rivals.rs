@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_store::codec;
+use raft_store::command::Refusal;
 use raft_store::lost_cluster::Orders;
 use raft_store::member::Fingerprint;
 use raft_store::mutant::{self, Mutant};
@@ -45,7 +46,7 @@ pub use self::rule::Verdict;
 pub(crate) use self::rule::proven;
 use super::{Cluster, Inner, after, responds};
 use crate::config::{DISTANCE_MAX, stretch};
-use crate::reply::Failed;
+use crate::reply::{Failed, Refused};
 
 /// The time in which a node gets a card from each node that calls it. A call needs three round trips, and nobody has
 /// measured the distance between two clusters.
@@ -303,10 +304,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns a failure if another cluster with a majority says that it signs with a key. A load balancer then tries
-    /// the next node, which it would not do after a refusal.
-    pub(crate) fn signed_elsewhere(&self, key: PublicKeyHash, chain: ChainId) -> Option<Failed> {
-        let rival = self.0.rival(key, chain);
+    /// Returns a failure in place of a refusal, if the key does not sign here and another cluster with a majority says that
+    /// it signs there. A load balancer then tries the next node, which it would not do after a refusal.
+    pub(crate) fn signed_elsewhere(&self, refused: &Refused) -> Option<Failed> {
+        let is_silent = matches!(
+            refused.refusal,
+            Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. }
+        );
+        let (chain, ..) = refused.consensus.filter(|_| is_silent)?;
+        let rival = self.0.rival(refused.key, chain);
         let rival =
             rival.filter(|rival| !matches!(rival.verdict, Verdict::Stranded | Verdict::Warn));
         rival.map(Failed::from)
