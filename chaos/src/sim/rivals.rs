@@ -27,7 +27,7 @@ use super::operator::history_key;
 use super::plan::MAINNET;
 use super::world::World;
 
-/// The number of stories. In every second round of them, those up to [`SHARED`] have a shared key.
+/// The number of stories. In every second round of them, those up to `SHARED` have a shared key.
 pub const COUNT: u64 = 14;
 const SHARED: u64 = 4;
 
