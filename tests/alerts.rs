@@ -66,11 +66,7 @@ impl Monitor {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        Self {
-            process,
-            url: format!("http://127.0.0.1:{port}"),
-            _dir: dir,
-        }
+        Self { process, url: format!("http://127.0.0.1:{port}"), _dir: dir }
     }
 
     /// Returns the result of a query in Prometheus' language.
@@ -98,8 +94,7 @@ impl Drop for Monitor {
 
 #[tokio::test]
 async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
-    let settings =
-        "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
+    let settings = "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
     let world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
@@ -117,9 +112,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     );
     wait_for("Prometheus to read all nodes", PATIENCE, || async {
         let ready = prometheus.query("quorate_ready == 1").await?;
-        (ready.len() == 3)
-            .then_some(())
-            .ok_or_else(|| format!("{ready:?}"))
+        (ready.len() == 3).then_some(()).ok_or_else(|| format!("{ready:?}"))
     })
     .await
     .unwrap();
@@ -150,10 +143,9 @@ async fn alertmanager_sends_an_alert_to_the_phone() {
     let telegram = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = telegram.local_addr().unwrap();
     let config = include_str!("../deploy/alertmanager.yml");
-    let config = config.replace("group_wait: 10s", "group_wait: 0s").replace(
-        "- bot_token: BOT_TOKEN",
-        &format!("- api_url: http://{address}\n        bot_token: BOT_TOKEN"),
-    );
+    let config = config
+        .replace("group_wait: 10s", "group_wait: 0s")
+        .replace("- bot_token: BOT_TOKEN", &format!("- api_url: http://{address}\n        bot_token: BOT_TOKEN"));
     let alertmanager = Monitor::start("prometheus-alertmanager", &config);
     let alert = json!([{
         "labels": { "alertname": "QuorateNoLeader", "severity": "page" },

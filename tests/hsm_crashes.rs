@@ -24,12 +24,7 @@ enum Point {
     AfterRecord,
 }
 
-const POINTS: [Point; 4] = [
-    Point::BeforeTheToken,
-    Point::AfterTheToken,
-    Point::BeforeRecord,
-    Point::AfterRecord,
-];
+const POINTS: [Point; 4] = [Point::BeforeTheToken, Point::AfterTheToken, Point::BeforeRecord, Point::AfterRecord];
 
 #[tokio::test]
 async fn one_signature_is_released_wherever_the_leader_dies_r31() {
@@ -46,14 +41,7 @@ async fn one_signature_is_released_with_tokens_and_key_files_r31() {
 
 /// The arguments that set a key to `deterministic` signatures.
 fn deterministic(hash: &str) -> [&str; 6] {
-    [
-        "key",
-        "edit",
-        hash,
-        "--signatures",
-        "deterministic",
-        "--yes",
-    ]
+    ["key", "edit", hash, "--signatures", "deterministic", "--yes"]
 }
 
 /// A token would sign a retry differently. So a key in the token of any node cannot be
@@ -65,13 +53,7 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
     for curve in CURVES {
         let key = world.key(curve);
         let (hash, public_key) = (key.hash().to_string(), key.to_string());
-        let enroll = [
-            "key",
-            "enroll",
-            &public_key,
-            "--signatures",
-            "deterministic",
-        ];
+        let enroll = ["key", "enroll", &public_key, "--signatures", "deterministic"];
         let enroll = [&enroll[..], &["--any-chain-from", "0", "--yes"]].concat();
         for asked in [1, 2] {
             for words in [&deterministic(&hash)[..], &enroll] {
@@ -89,10 +71,7 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
 async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
     let mut shimmed = Shimmed::with(&[1], &CURVES, "recorded", "").await;
     let world = &mut shimmed.world;
-    let hashes: Vec<String> = CURVES
-        .iter()
-        .map(|curve| world.key(*curve).hash().to_string())
-        .collect();
+    let hashes: Vec<String> = CURVES.iter().map(|curve| world.key(*curve).hash().to_string()).collect();
     // The nodes do not know the keys of a missing token.
     world.pull(1, true);
     let (done, said) = world.said(1, &["key", "reload"]).await;
@@ -113,9 +92,7 @@ async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
                 false => Err(said),
             }
         };
-        wait_for("the reason of node 1", PATIENCE, compared)
-            .await
-            .unwrap();
+        wait_for("the reason of node 1", PATIENCE, compared).await.unwrap();
     }
     let elsewhere = wait_for("a leader that can sign", PATIENCE, || async {
         match world.leader().await {
@@ -175,9 +152,7 @@ async fn die_at(
 ) -> raw::Sent {
     let faults = shimmed.faults(leader);
     let world = &mut shimmed.world;
-    let has_token = std::fs::read_to_string(world.cluster.node(leader).unwrap().config())
-        .unwrap()
-        .contains("pkcs11");
+    let has_token = std::fs::read_to_string(world.cluster.node(leader).unwrap().config()).unwrap().contains("pkcs11");
     let before = faults.calls("C_Sign");
     let act = match point {
         Point::BeforeTheToken => Some(FaultAction::Hang),
@@ -221,13 +196,7 @@ fn signal(world: &mut World, nodes: &[u64], signal: Signal) {
 }
 
 async fn until(what: &str, done: impl Fn() -> bool) {
-    let look = || async {
-        if done() {
-            Ok(())
-        } else {
-            Err("not yet".to_owned())
-        }
-    };
+    let look = || async { if done() { Ok(()) } else { Err("not yet".to_owned()) } };
     wait_for(what, PATIENCE, look).await.unwrap();
 }
 
@@ -238,19 +207,13 @@ async fn recorded(world: &World, leader: u64, key: &PublicKey, level_round: Leve
         let reports = world.cluster.key_reports(other).await;
         let reports = reports.map_err(|fault| fault.to_string())?;
         let report = reports.into_iter().find(|report| report.public_key == *key);
-        let watermarks = report
-            .and_then(|report| report.enrolled)
-            .map(|key| key.watermarks);
+        let watermarks = report.and_then(|report| report.enrolled).map(|key| key.watermarks);
         let recorded = watermarks.iter().flatten().any(|watermark| {
             (watermark.chain, watermark.kind) == (CHAIN, Kind::Attestation)
                 && LevelRound::new(watermark.level, watermark.round) == level_round
                 && watermark.signature.is_some()
         });
-        if recorded {
-            Ok(())
-        } else {
-            Err(format!("{watermarks:?}"))
-        }
+        if recorded { Ok(()) } else { Err(format!("{watermarks:?}")) }
     };
     wait_for("the record", PATIENCE, look).await.unwrap();
 }

@@ -51,12 +51,7 @@ impl Machine {
     /// Installs a machine with `quorate.service` and this `node.toml`.
     pub(crate) fn new(node_toml: &str) -> Option<Self> {
         let is_root = rustix::process::geteuid().is_root();
-        if !is_root
-            || Command::new("systemd-nspawn")
-                .arg("--version")
-                .output()
-                .is_err()
-        {
+        if !is_root || Command::new("systemd-nspawn").arg("--version").output().is_err() {
             skip("only root can start a machine, with systemd-nspawn");
             return None;
         }
@@ -131,8 +126,7 @@ impl Machine {
     /// Runs commands as root, and returns their output.
     pub(crate) fn run(&self, commands: &str) -> String {
         self.try_run(commands).unwrap_or_else(|error| {
-            let log =
-                self.try_run("journalctl --no-hostname -o short-precise -u quorate | tail -n 40");
+            let log = self.try_run("journalctl --no-hostname -o short-precise -u quorate | tail -n 40");
             panic!("`{commands}` failed: {error}\n{log:?}")
         })
     }
@@ -156,8 +150,7 @@ impl Machine {
 
     #[track_caller]
     pub(crate) fn paste(&self, commands: &str) -> String {
-        self.try_paste(commands)
-            .unwrap_or_else(|said| panic!("{commands}: {said}"))
+        self.try_paste(commands).unwrap_or_else(|said| panic!("{commands}: {said}"))
     }
 
     #[track_caller]
@@ -200,10 +193,7 @@ fn run_in(process: &str, commands: &str) -> Result<String, String> {
 }
 
 fn child_of(process: &str, name: &str) -> Result<String, String> {
-    let found = Command::new("pgrep")
-        .args(["-P", process, "-x", name])
-        .output()
-        .unwrap();
+    let found = Command::new("pgrep").args(["-P", process, "-x", name]).output().unwrap();
     let id = String::from_utf8_lossy(&found.stdout).trim().to_owned();
     match id.is_empty() {
         true => Err(format!("{process} has no child {name}")),

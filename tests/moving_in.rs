@@ -24,26 +24,16 @@ fn key(curve: Curve) -> (SecretKey, String) {
 
 fn local<'a>(name: &'a str, key: &'a SecretKey) -> (&'a str, &'a SecretKey, String) {
     let text = key.reveal();
-    (
-        name,
-        key,
-        format!("unencrypted:{}", text.trim_start_matches("unencrypted:")),
-    )
+    (name, key, format!("unencrypted:{}", text.trim_start_matches("unencrypted:")))
 }
 
 /// Follows the page until the baker is stopped, after level 502.
 fn prepare(bakery: &Bakery, variables: &str) {
-    bakery.paste(&format!(
-        "{}YES=--yes {variables}",
-        step("Set these variables")
-    ));
+    bakery.paste(&format!("{}YES=--yes {variables}", step("Set these variables")));
     assert_eq!(bakery.attest(1), "501 old");
     bakery.paste(step("**1. Import"));
     assert_eq!(bakery.attest(1), "502 old");
-    bakery.refuses(
-        &step("**3. Enroll").replace("sleep 60", ""),
-        "the baker may still run",
-    );
+    bakery.refuses(&step("**3. Enroll").replace("sleep 60", ""), "the baker may still run");
     bakery.paste(step("**2. Stop the baker"));
 }
 
@@ -76,29 +66,13 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
         return;
     };
     let [(one, first), (two, second)] = [Curve::Bls12_381; 2].map(key);
-    bakery.service(
-        "etc/systemd/system",
-        "octez-signer launch http signer",
-        "User=tzsigner",
-    );
-    bakery.wallet(
-        "var/tzsigner/.tezos-signer",
-        &[local("baker", &one), local("dal", &two)],
-    );
+    bakery.service("etc/systemd/system", "octez-signer launch http signer", "User=tzsigner");
+    bakery.wallet("var/tzsigner/.tezos-signer", &[local("baker", &one), local("dal", &two)]);
     let remote = |hash| format!("http://127.0.0.1:6732/{hash}");
-    bakery.wallet(
-        WALLET,
-        &[
-            ("baker", &one, remote(&first)),
-            ("dal", &two, remote(&second)),
-        ],
-    );
+    bakery.wallet(WALLET, &[("baker", &one, remote(&first)), ("dal", &two, remote(&second))]);
     bakery.start(&format!("{first} {second}")).await;
     bakery.paste("systemctl enable --now octez-signer");
-    prepare(
-        &bakery,
-        &format!("KEY={first} ROLE=consensus COMPANION={second} COMPANION_ALIAS=dal"),
-    );
+    prepare(&bakery, &format!("KEY={first} ROLE=consensus COMPANION={second} COMPANION_ALIAS=dal"));
     bakery.refuses(
         "runuser -u quorate -- quorate key enroll $KEY --watermarks octez-baker:$WALLET",
         "run this command as root",
@@ -126,24 +100,11 @@ async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
         return;
     };
     let [(baker, hash), (auth, _)] = [Curve::Ed25519; 2].map(key);
-    bakery.service(
-        "home/alice/.config/systemd/user",
-        "octez-signer launch socket signer",
-        "",
-    );
+    bakery.service("home/alice/.config/systemd/user", "octez-signer launch socket signer", "");
     bakery.wallet("home/alice/.tezos-signer", &[local("baker", &baker)]);
     let authorized = json!([{ "name": "auth", "value": auth.public_key() }]);
-    bakery.write(
-        "home/alice/.tezos-signer/authorized_keys",
-        &authorized.to_string(),
-    );
-    bakery.wallet(
-        WALLET,
-        &[
-            local("auth", &auth),
-            ("baker", &baker, format!("tcp://localhost:7732/{hash}")),
-        ],
-    );
+    bakery.write("home/alice/.tezos-signer/authorized_keys", &authorized.to_string());
+    bakery.wallet(WALLET, &[local("auth", &auth), ("baker", &baker, format!("tcp://localhost:7732/{hash}"))]);
     bakery.start(&hash).await;
     bakery.paste(
         "systemctl start user@$(id -u alice) &&
@@ -165,10 +126,7 @@ async fn a_baker_with_local_keys_moves_in_and_votes_r42() {
         return;
     };
     let [(baker, hash), (payouts, _)] = [Curve::Secp256k1; 2].map(key);
-    bakery.wallet(
-        WALLET,
-        &[local("payouts", &payouts), local("baker", &baker)],
-    );
+    bakery.wallet(WALLET, &[local("payouts", &payouts), local("baker", &baker)]);
     bakery.start(&hash).await;
     prepare(&bakery, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
     finish(&bakery);
@@ -180,8 +138,7 @@ async fn a_baker_with_local_keys_moves_in_and_votes_r42() {
     bakery.paste(&vote);
 
     // The last step of the installation has the same effect.
-    bakery
-        .paste("sed -i 's#http://#ledger://#' $WALLET/secret_keys; systemctl restart octez-baker");
+    bakery.paste("sed -i 's#http://#ledger://#' $WALLET/secret_keys; systemctl restart octez-baker");
     assert_eq!(bakery.attest(1), "514 old");
     bakery.paste(block_after(include_str!("../docs/by-hand.md"), "**8. "));
     assert_eq!(bakery.attest(1), "515 quorate");
@@ -194,24 +151,13 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
     };
     let [(baker, hash), (requests, _)] = [Curve::Ed25519; 2].map(key);
     let ledger = "ledger://a-b-c-d/ed25519/0h/0h".to_owned();
-    bakery.wallet(
-        WALLET,
-        &[
-            ("baker", &baker, ledger),
-            local("quorate-requests", &requests),
-        ],
-    );
+    bakery.wallet(WALLET, &[("baker", &baker, ledger), local("quorate-requests", &requests)]);
     let new = ["consensus", "companion"].map(|role| (role, key(Curve::Bls12_381).0));
-    let prepared = new
-        .each_ref()
-        .map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string()));
+    let prepared = new.each_ref().map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string()));
     bakery.wallet("prepared", &prepared);
     bakery.start(&hash).await;
     bakery.start_haproxy();
-    bakery.refuses(
-        "quorate key import --file ~tezos/.tezos-client/secret_keys --name baker",
-        "new-keys.md",
-    );
+    bakery.refuses("quorate key import --file ~tezos/.tezos-client/secret_keys --name baker", "new-keys.md");
     for block in shell_blocks(include_str!("../docs/new-keys.md")) {
         let block = block.replace("=edpk...", &format!("={}", requests.public_key()));
         bakery.paste(&block.replace("YES= ", "YES=--yes "));
@@ -222,10 +168,7 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
         let (hash, proof) = pending.split_once(' ').unwrap();
         assert_eq!(hash, key.public_key().hash().to_string());
         Signature::parse(Curve::Bls12_381, proof).unwrap();
-        assert_eq!(
-            proof,
-            bakery.paste(&format!("quorate key prove-possession {hash}"))
-        );
+        assert_eq!(proof, bakery.paste(&format!("quorate key prove-possession {hash}")));
     }
     let stranger = "octez-client import secret key a $QUORATE_URL/$CONSENSUS && octez-client sign message test for a";
     bakery.refuses(stranger, "no authorized key");

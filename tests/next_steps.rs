@@ -76,16 +76,8 @@ async fn key_check_knows_the_last_change() {
 async fn restart(world: &mut World, id: u64) {
     world.kill(id);
     world.start(id);
-    let look = || async {
-        world
-            .cluster
-            .status(id)
-            .await
-            .map_err(|error| error.to_string())
-    };
-    wait_for("the node to take commands", PATIENCE, look)
-        .await
-        .unwrap();
+    let look = || async { world.cluster.status(id).await.map_err(|error| error.to_string()) };
+    wait_for("the node to take commands", PATIENCE, look).await.unwrap();
 }
 
 /// Returns the output of `cluster status`.
@@ -100,12 +92,7 @@ async fn page(world: &World, id: u64) -> String {
 }
 
 /// Sends a request as a load balancer does, and returns the error message.
-async fn refused_behind_balancer(
-    world: &World,
-    id: u64,
-    key: &PublicKey,
-    message: &[u8],
-) -> String {
+async fn refused_behind_balancer(world: &World, id: u64, key: &PublicKey, message: &[u8]) -> String {
     let request = String::from_utf8(post(key, message)).unwrap();
     let request = request.replacen("host:", "x-forwarded-for: 10.0.0.7\r\nhost:", 1);
     let answer = raw::exchange(world.port(id), request.as_bytes()).await;
@@ -127,10 +114,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     // Another baker uses the same key, through a follower.
     let follower = world.followers().await[0];
     let message = |baker| attestation(&key, level_round(1, 0), baker);
-    world
-        .insist(&[follower], &key, &message(1))
-        .await
-        .signature();
+    world.insist(&[follower], &key, &message(1)).await.signature();
     let client = "10.0.0.7 (reported by the balancer";
     let text = refused_behind_balancer(&world, follower, &key, &message(2)).await;
     for part in [hash.as_str(), client] {
@@ -138,10 +122,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     }
     let title = "your baker gets signatures";
     let (shown, html) = (status(&world, follower).await, page(&world, follower).await);
-    assert!(
-        shown.starts_with(&format!("{title}: the last one ")),
-        "{shown}"
-    );
+    assert!(shown.starts_with(&format!("{title}: the last one ")), "{shown}");
     assert!(html.contains(&format!("<h1>{title}</h1>")), "{html}");
     let log = fs::read_to_string(world.node(follower).log()).unwrap();
     let logged = log.lines().find(|line| line.contains("10.0.0.7"));
@@ -163,8 +144,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     }
     // An unused key does not hide it.
     enroll_new_key(&world, 1).await;
-    let next =
-        format!("{hash} is disabled; if no other signer has it, run `quorate key enable {hash}`");
+    let next = format!("{hash} is disabled; if no other signer has it, run `quorate key enable {hash}`");
     let line = format!("your baker gets no signatures: {next}");
     let disabled = status(&world, 1).await;
     assert_eq!(disabled.lines().next(), Some(line.as_str()), "{disabled}");

@@ -52,9 +52,7 @@ async fn silent_connections_leave_a_node_its_files_r43() {
     sign(&mut world, 2, &key).await;
     let written = || async {
         let now = fs::read(&guard).map_err(|error| error.to_string())?;
-        (now != before)
-            .then_some(())
-            .ok_or_else(|| "the old one".to_owned())
+        (now != before).then_some(()).ok_or_else(|| "the old one".to_owned())
     };
     wait_for("a new guard", PATIENCE, written).await.unwrap();
     sign(&mut world, 1, &key).await;
@@ -80,11 +78,7 @@ async fn stranger(port: u16) -> TcpStream {
 fn a_node_with_too_few_files_exits_64_and_names_the_limit() {
     let directory = directory();
     let config = directory.path().join("node.toml");
-    fs::write(
-        &config,
-        "data_dir = \"data\"\npeers.address = \"n1:7101\"\n",
-    )
-    .unwrap();
+    fs::write(&config, "data_dir = \"data\"\npeers.address = \"n1:7101\"\n").unwrap();
     let limit = format!("ulimit -n {}; exec \"$0\" \"$@\"", FILES - 1);
     let mut command = Command::new("sh");
     command.args(["-c", &limit, quorate(), "node", "--config"]);

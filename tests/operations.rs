@@ -56,10 +56,7 @@ async fn the_commands_of_the_operations_page_work() {
     let keys = world.node(1).data_dir().join("keys");
     let (_, section) = PAGE.split_once("## Change a cluster").unwrap();
     let blocks = shell_blocks(section).into_iter().map(str::to_owned);
-    let mut page = Page {
-        blocks: blocks.collect(),
-        variables: BTreeMap::new(),
-    };
+    let mut page = Page { blocks: blocks.collect(), variables: BTreeMap::new() };
     page.set("YES", "--yes");
     page.set("NODE_TOML", world.node(1).config().display().to_string());
     page.set("MEMBER", world.cluster.status(1).await.unwrap().member);
@@ -71,21 +68,12 @@ async fn the_commands_of_the_operations_page_work() {
     world.kill(3);
     let new = configure(4, world.dir());
     page.set("NEW_TOML", new.config().display().to_string());
-    let member = page
-        .run(" init --join")
-        .await
-        .lines()
-        .next()
-        .unwrap()
-        .to_owned();
+    let member = page.run(" init --join").await.lines().next().unwrap().to_owned();
     page.set("NEW_MEMBER", member.clone());
     page.set("OLD_ID", "3");
     let four = NewNode::start_with_keys(new, member, &keys).await;
     let replaced = page.run("cluster replace").await;
-    assert!(
-        replaced.ends_with("1 of 3 nodes may fail now\n"),
-        "{replaced}"
-    );
+    assert!(replaced.ends_with("1 of 3 nodes may fail now\n"), "{replaced}");
     page.run("--keep 30").await;
 
     // Lose two of three nodes, and recover.
@@ -97,8 +85,7 @@ async fn the_commands_of_the_operations_page_work() {
     page.set("OLD_DISK", world.node(1).data_dir().display().to_string());
     page.run("--data-dir").await;
     let new = NewNode::start(5, world.dir(), &keys, &[]).await;
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
-        .await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
     page.set("NEW_TOML", new.process.config().display().to_string());
     let chain = crate::world::CHAIN;
     let head = octez_node(header("now"), "synced").await;
@@ -106,7 +93,5 @@ async fn the_commands_of_the_operations_page_work() {
     let recovered = page.run("cluster recover").await;
     assert!(recovered.contains("enrolled: "), "{recovered}");
     let next = attestation(&key, level_round(601, 0), 0);
-    insist(&new.client(), &world.checker, &key, &next)
-        .await
-        .signature();
+    insist(&new.client(), &world.checker, &key, &next).await.signature();
 }

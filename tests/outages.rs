@@ -2,10 +2,7 @@
 //!
 //! `make recordings` records them again.
 
-#![expect(
-    clippy::indexing_slicing,
-    reason = "a test ends at the first thing that is not as it should be"
-)]
+#![expect(clippy::indexing_slicing, reason = "a test ends at the first thing that is not as it should be")]
 
 mod recorder;
 mod recording;
@@ -65,94 +62,29 @@ enum Outage {
 const OUTAGES: [(Outage, &str, Option<&str>, &[&str]); 16] = [
     (Outage::None, "nothing happens", None, &[]),
     (Outage::Upgrade, "each node is restarted once", None, &[]),
-    (
-        Outage::OneOff,
-        "one node is off",
-        None,
-        &["QuorateNodeDown", "QuorateNoNodeMayFail"],
-    ),
-    (
-        Outage::NodeReplaced,
-        "a node was replaced, and Prometheus still has the old one",
-        None,
-        &["QuorateNotMonitored"],
-    ),
-    (
-        Outage::KeyEnrolled,
-        "a first key waits for its first level, then signs",
-        None,
-        &[],
-    ),
-    (
-        Outage::KeyChanged,
-        "the baker changes to a new key, which waits for its first level",
-        None,
-        &[],
-    ),
-    (
-        Outage::KeyDisabled,
-        "the key is disabled",
-        Some("QuorateSignsNothing"),
-        &[],
-    ),
-    (
-        Outage::FollowerLeft,
-        "two nodes are off, and a follower is left",
-        Some("QuorateNoLeader"),
-        ONE_LEFT,
-    ),
-    (
-        Outage::LeaderLeft,
-        "two nodes are off, and the leader is left",
-        Some("QuorateNoLeader"),
-        ONE_LEFT,
-    ),
+    (Outage::OneOff, "one node is off", None, &["QuorateNodeDown", "QuorateNoNodeMayFail"]),
+    (Outage::NodeReplaced, "a node was replaced, and Prometheus still has the old one", None, &["QuorateNotMonitored"]),
+    (Outage::KeyEnrolled, "a first key waits for its first level, then signs", None, &[]),
+    (Outage::KeyChanged, "the baker changes to a new key, which waits for its first level", None, &[]),
+    (Outage::KeyDisabled, "the key is disabled", Some("QuorateSignsNothing"), &[]),
+    (Outage::FollowerLeft, "two nodes are off, and a follower is left", Some("QuorateNoLeader"), ONE_LEFT),
+    (Outage::LeaderLeft, "two nodes are off, and the leader is left", Some("QuorateNoLeader"), ONE_LEFT),
     (
         Outage::BalancerMissing,
         "two nodes are off, and the baker asks the last one without a load balancer",
         Some("QuorateNoLeader"),
         ONE_LEFT,
     ),
-    (
-        Outage::AllOff,
-        "all nodes are off",
-        Some("QuorateNoLeader"),
-        &["QuorateNodeDown"],
-    ),
-    (
-        Outage::BakerStopped,
-        "the baker is off",
-        Some("QuorateBakerStopped"),
-        &[],
-    ),
-    (
-        Outage::BalancerWrong,
-        "the load balancer has wrong addresses",
-        Some("QuorateBakerStopped"),
-        &[],
-    ),
-    (
-        Outage::NewProtocol,
-        "the messages of a new protocol are longer",
-        Some("QuorateUnknownMessage"),
-        &[],
-    ),
-    (
-        Outage::SecondBaker,
-        "another baker uses the same key",
-        Some("QuorateConflict"),
-        &[],
-    ),
+    (Outage::AllOff, "all nodes are off", Some("QuorateNoLeader"), &["QuorateNodeDown"]),
+    (Outage::BakerStopped, "the baker is off", Some("QuorateBakerStopped"), &[]),
+    (Outage::BalancerWrong, "the load balancer has wrong addresses", Some("QuorateBakerStopped"), &[]),
+    (Outage::NewProtocol, "the messages of a new protocol are longer", Some("QuorateUnknownMessage"), &[]),
+    (Outage::SecondBaker, "another baker uses the same key", Some("QuorateConflict"), &[]),
     (
         Outage::SmallFaults,
         "one node has a battery, one hides it, and one lacks a key and cannot write its audit file",
         None,
-        &[
-            "QuorateAuditLinesLost",
-            "QuorateKeyMissing",
-            "QuorateOnBattery",
-            "QuoratePowerUnknown",
-        ],
+        &["QuorateAuditLinesLost", "QuorateKeyMissing", "QuorateOnBattery", "QuoratePowerUnknown"],
     ),
 ];
 const ONE_LEFT: &[&str] = &["QuorateNodeDown", "QuorateNodeNotReady"];
@@ -271,19 +203,11 @@ fn each_outage_wakes_the_operator_once_and_soon() {
         }
     }
     println!("{table}");
-    assert!(
-        RUNBOOK.contains(&table),
-        "docs/runbook.md needs this table:\n{table}"
-    );
+    assert!(RUNBOOK.contains(&table), "docs/runbook.md needs this table:\n{table}");
 }
 
 /// Checks the alerts of an outage. Returns after how many seconds the phone rings.
-fn check(
-    outage: Outage,
-    page: Option<&str>,
-    tickets: &[&str],
-    found: &BTreeMap<String, Firing>,
-) -> Option<i64> {
+fn check(outage: Outage, page: Option<&str>, tickets: &[&str], found: &BTreeMap<String, Firing>) -> Option<i64> {
     let name = |labels: &String| labels.split('"').nth(1).unwrap().to_owned();
     let names: BTreeSet<String> = found.keys().map(name).collect();
     let expected = page.iter().chain(tickets).map(|name| (*name).to_owned());
@@ -324,10 +248,7 @@ async fn the_recordings_have_the_series_of_real_nodes() {
     for (outage, ..) in OUTAGES {
         let recording = Recording::parse(&fs::read_to_string(path(outage)).unwrap());
         for series in recording.series().filter(|name| *name != "up") {
-            assert!(
-                real.contains(&comparable(series)),
-                "{outage:?}: no {series} in {real:#?}"
-            );
+            assert!(real.contains(&comparable(series)), "{outage:?}: no {series} in {real:#?}");
         }
     }
 }
@@ -335,8 +256,7 @@ async fn the_recordings_have_the_series_of_real_nodes() {
 /// Removes the values that differ between clusters and versions.
 fn comparable(series: &str) -> String {
     let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-    let differs =
-        |label: &&str| ["key", "version", "peer"].contains(&label.split('=').next().unwrap());
+    let differs = |label: &&str| ["key", "version", "peer"].contains(&label.split('=').next().unwrap());
     let labels: Vec<_> = labels.split(',').filter(|label| !differs(label)).collect();
     format!("{name}{{{}", labels.join(","))
 }

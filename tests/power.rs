@@ -40,12 +40,7 @@ impl UpsServer {
         fs::write(dir.join("ups.conf"), drivers.collect::<String>()).unwrap();
         let drivers = names.iter();
         let drivers = drivers.map(|name| Self::run(dir, "dummy-ups", &["-a", name, "-D"]));
-        Self {
-            drivers: drivers.collect(),
-            server: Self::run(dir, "upsd", &["-D"]),
-            dir: dir.to_owned(),
-            port,
-        }
+        Self { drivers: drivers.collect(), server: Self::run(dir, "upsd", &["-D"]), dir: dir.to_owned(), port }
     }
 
     fn run(dir: &Path, program: &str, arguments: &[&str]) -> Child {

@@ -30,9 +30,7 @@ async fn lose(world: &mut World) -> String {
     world.insist(&[1, 2, 3], &key, &first).await.signature();
     let out = world.dir().join("backup");
     let to = out.display().to_string();
-    world
-        .quorate(2, &["watermarks", "export", "--out", &to])
-        .await;
+    world.quorate(2, &["watermarks", "export", "--out", &to]).await;
     let last = attestation(&key, level_round(LAST, 0), 0);
     world.insist(&[1, 2, 3], &key, &last).await.signature();
     (1..=3).for_each(|id| world.kill(id));
@@ -42,12 +40,10 @@ async fn lose(world: &mut World) -> String {
 
 /// Recovers the keys on a new node, from level 101 on.
 async fn recover(new: &NewNode, backup: &str) -> String {
-    new.runs(&["cluster", "bootstrap", "--single", &new.member])
-        .await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
     let first = "NetXdQprcVkpaWU=1";
     let recover = ["cluster", "recover", "--yes", "--first-level", first];
-    new.runs(&[&recover[..], &["--watermarks", backup]].concat())
-        .await
+    new.runs(&[&recover[..], &["--watermarks", backup]].concat()).await
 }
 
 async fn status(new: &NewNode) -> Status {
@@ -61,12 +57,9 @@ async fn missing(new: &NewNode, count: usize) -> Status {
         let status = status(new).await;
         let found = status.old_nodes.len();
         let fits = found == count;
-        fits.then_some(status)
-            .ok_or_else(|| format!("{found} are missing"))
+        fits.then_some(status).ok_or_else(|| format!("{found} are missing"))
     };
-    wait_for("the nodes of the lost cluster", PATIENCE, look)
-        .await
-        .unwrap()
+    wait_for("the nodes of the lost cluster", PATIENCE, look).await.unwrap()
 }
 
 /// Asks the old nodes for a message that the new cluster may have signed otherwise, until each of
@@ -79,16 +72,14 @@ async fn stop_without_a_signature(world: &mut World, mut running: Vec<u64>) {
         assert!(Instant::now() < deadline, "{running:?} still run");
         let outcome = world.ask(&running, &key, &message).await;
         assert!(!matches!(outcome, Outcome::Signed(_)), "an old node signed");
-        running.retain(
-            |id| match world.cluster.node(*id).unwrap().check_running() {
-                Ok(()) => true,
-                Err(ended) => {
-                    let ended = ended.to_string();
-                    assert!(ended.contains("exit status: 66"), "{ended}");
-                    false
-                }
-            },
-        );
+        running.retain(|id| match world.cluster.node(*id).unwrap().check_running() {
+            Ok(()) => true,
+            Err(ended) => {
+                let ended = ended.to_string();
+                assert!(ended.contains("exit status: 66"), "{ended}");
+                false
+            }
+        });
     }
 }
 
@@ -172,10 +163,7 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
 #[tokio::test]
 async fn an_old_node_of_an_earlier_version_is_shown_r39() {
     let earlier = earlier_builds().remove(0);
-    let plan = Plan {
-        program: earlier,
-        ..plan(&[Curve::Ed25519])
-    };
+    let plan = Plan { program: earlier, ..plan(&[Curve::Ed25519]) };
     let mut world = World::create(plan, |_node| {}).await;
     let keys = world.node(1).data_dir().join("keys");
     is_shown(&mut world, &keys).await;
@@ -184,10 +172,7 @@ async fn an_old_node_of_an_earlier_version_is_shown_r39() {
 /// The last release has no cards, and stops for the message that it knows.
 #[tokio::test]
 async fn an_old_node_of_an_earlier_version_stops_r39() {
-    let plan = Plan {
-        program: earlier_builds().pop().unwrap(),
-        ..plan(&[Curve::Ed25519])
-    };
+    let plan = Plan { program: earlier_builds().pop().unwrap(), ..plan(&[Curve::Ed25519]) };
     stop_and_hand_over(World::create(plan, |_node| {}).await).await;
 }
 
@@ -234,10 +219,7 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
     }
     let log = lines().split_off(before);
     assert_eq!(log.matches("says that it has").count(), 1, "{log}");
-    assert!(
-        !log.contains("peer connection") && !log.contains("peer port"),
-        "{log}"
-    );
+    assert!(!log.contains("peer connection") && !log.contains("peer port"), "{log}");
 }
 
 async fn is_shown(world: &mut World, keys: &Path) {

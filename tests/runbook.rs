@@ -44,9 +44,7 @@ async fn the_commands_of_the_runbook_work() {
         let words = command.split_whitespace().filter(|word| !is_value(word));
         let mut words: Vec<_> = words.collect();
         // These need a value or a secret, so they are only looked up.
-        if command.split_whitespace().any(is_value)
-            || ["cluster replace", "key import"].contains(&command)
-        {
+        if command.split_whitespace().any(is_value) || ["cluster replace", "key import"].contains(&command) {
             words.push("--help");
         }
         println!("{}", world.quorate(1, &words).await);

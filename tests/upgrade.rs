@@ -40,10 +40,7 @@ async fn a_rolling_upgrade_loses_no_request_r34() {
 
 async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
     let curves = [Curve::Ed25519, Curve::P256];
-    let plan = Plan {
-        program: earlier.to_owned(),
-        ..plan(&curves)
-    };
+    let plan = Plan { program: earlier.to_owned(), ..plan(&curves) };
     let mut world = World::create(plan, |_node| {}).await;
     let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
     let bakers = curves.map(|curve| {
@@ -53,10 +50,7 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
     });
 
     // The version changes only with the next release.
-    let differs = !world
-        .quorate(1, &["--version"])
-        .await
-        .contains(env!("CARGO_PKG_VERSION"));
+    let differs = !world.quorate(1, &["--version"]).await.contains(env!("CARGO_PKG_VERSION"));
     let mut order = world.followers().await;
     let leader = world.leader().await;
     order.insert(if leader_first { 0 } else { order.len() }, leader);
@@ -69,18 +63,10 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
         // As the manual says.
         let status = wait_for("a node that may fail", PATIENCE, || async {
             let status = world.quorate(id, &["cluster", "status"]).await;
-            if status.contains("1 of 3 nodes may fail") {
-                Ok(status)
-            } else {
-                Err(status)
-            }
+            if status.contains("1 of 3 nodes may fail") { Ok(status) } else { Err(status) }
         });
         let status = status.await.unwrap();
-        assert_eq!(
-            status.contains("different versions"),
-            differs && count < 3,
-            "{status}"
-        );
+        assert_eq!(status.contains("different versions"), differs && count < 3, "{status}");
     }
     more(&signed, 20).await;
     let logs = world.cluster.nodes().iter().map(NodeProcess::log);

@@ -56,12 +56,7 @@ pub struct Args {
     #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "quick", "failovers", "keys", "entries"])]
     pub round_trip: Vec<u64>,
     /// With a round trip above 0, lose this part of the packets in each direction
-    #[arg(
-        long,
-        value_name = "PERCENT",
-        default_value_t = 0.0,
-        requires = "round_trip"
-    )]
+    #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "round_trip")]
     pub loss: f64,
 }
 
@@ -69,17 +64,12 @@ pub struct Args {
 type Error = Box<dyn std::error::Error>;
 
 /// What is measured with one cluster: the name of its keystore, and its mode of signatures.
-const CLUSTERS: [(&str, &str); 4] = [
-    ("file", "deterministic"),
-    ("file", "recorded"),
-    (SHARE, "deterministic"),
-    ("SoftHSM", "recorded"),
-];
+const CLUSTERS: [(&str, &str); 4] =
+    [("file", "deterministic"), ("file", "recorded"), (SHARE, "deterministic"), ("SoftHSM", "recorded")];
 
 /// The keystore in the row of a key that no node has.
 const SHARE: &str = "share";
-const SHARE_SETTINGS: &str =
-    "signer.bakers = [\"edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav\"]";
+const SHARE_SETTINGS: &str = "signer.bakers = [\"edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav\"]";
 
 /// The keystore in the row of another signer.
 const OTHER: &str = "other";
@@ -110,13 +100,8 @@ struct Build {
 /// started them.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    match runtime
-        .map_err(Error::from)
-        .and_then(|runtime| runtime.block_on(measure(args)))
-    {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.map_err(Error::from).and_then(|runtime| runtime.block_on(measure(args))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             screen::error(error.as_ref());
@@ -140,9 +125,7 @@ async fn measure(args: &Args) -> Result<(), Error> {
         if args.quick && keystore != "file" {
             continue;
         }
-        screen::note(&format!(
-            "measuring {signatures} signatures, keystore: {keystore}"
-        ));
+        screen::note(&format!("measuring {signatures} signatures, keystore: {keystore}"));
         let curves = match (keystore, args.quick) {
             (SHARE, _) => &[],
             (_, true) => [Curve::Ed25519].as_slice(),
@@ -181,10 +164,7 @@ async fn measure_distances(args: &Args) -> Result<(), Error> {
     fs::create_dir_all(results_dir())?;
     screen::line(table::DISTANCE_HEAD);
     for round_trip in &args.round_trip {
-        let others = args
-            .compare
-            .iter()
-            .map(|path| (path.clone(), path.display().to_string()));
+        let others = args.compare.iter().map(|path| (path.clone(), path.display().to_string()));
         for (program, name) in [(args.program()?, String::new())].into_iter().chain(others) {
             let dir = TempDir::with_prefix_in("bench-", results_dir())?;
             let (program, dir) = (program.canonicalize()?, dir.path().canonicalize()?);
@@ -219,16 +199,8 @@ async fn start(
             signer_port: 0,
             curves: curves.to_vec(),
             signatures,
-            tokens: if keystore == "SoftHSM" {
-                vec![1, 2, 3]
-            } else {
-                Vec::new()
-            },
-            settings: if keystore == SHARE {
-                SHARE_SETTINGS
-            } else {
-                "times.drain_wait_ms = 1"
-            },
+            tokens: if keystore == "SoftHSM" { vec![1, 2, 3] } else { Vec::new() },
+            settings: if keystore == SHARE { SHARE_SETTINGS } else { "times.drain_wait_ms = 1" },
         };
         let mut cluster = Cluster::create(&plan).await?;
         cluster.start().await?;
@@ -237,30 +209,21 @@ async fn start(
             SHARE => keys.push(add_shared_key(&cluster, dir.path()).await?),
             _ => prepare(&cluster, args).await?,
         }
-        builds.push(Build {
-            keys,
-            other,
-            cluster,
-            dir,
-        });
+        builds.push(Build { keys, other, cluster, dir });
     }
     Ok(builds)
 }
 
 /// Gives each node its share of a new key, and enrolls that.
 async fn add_shared_key(cluster: &Cluster, dir: &Path) -> Result<PublicKey, Error> {
-    let key = TestKey::shared(
-        "consensus",
-        fs::read_to_string(dir.join("password"))?.trim(),
-    )?;
+    let key = TestKey::shared("consensus", fs::read_to_string(dir.join("password"))?.trim())?;
     for node in cluster.nodes() {
         key.write(node.id(), &node.data_dir().join("keys"))?;
         node.run(&["key", "reload"]).await?;
     }
     let text = key.public_key.to_string();
     let node = cluster.nodes().first().ok_or("there is no node")?;
-    node.run(&["key", "enroll", &text, "--any-chain-from", "0", "--yes"])
-        .await?;
+    node.run(&["key", "enroll", &text, "--any-chain-from", "0", "--yes"]).await?;
     Ok(key.public_key)
 }
 
@@ -270,9 +233,7 @@ async fn prepare(cluster: &Cluster, args: &Args) -> Result<(), Error> {
     let node = cluster.nodes().iter().find(|node| node.id() == leader);
     let node = node.ok_or("there is no leader")?;
     for _ in 0..args.keys {
-        let key = SecretKey::generate(Curve::Ed25519)?
-            .public_key()
-            .to_string();
+        let key = SecretKey::generate(Curve::Ed25519)?.public_key().to_string();
         let enroll = ["key", "enroll", &key, "--any-chain-from", "1", "--yes"];
         node.run(&enroll).await?;
     }
@@ -328,19 +289,13 @@ async fn measure_keys(
                     nodes.sort_by_key(|node| node.id() != leader);
                     let processes = nodes.iter().filter_map(|node| node.pid()).collect();
                     let [leader, follower] = [leader, follower].map(|id| {
-                        Signer::of(cluster, id, *key)
-                            .map(|signer| signer.signing_requests(keystore == SHARE))
+                        Signer::of(cluster, id, *key).map(|signer| signer.signing_requests(keystore == SHARE))
                     });
                     (Some(leader?), Some(follower?), processes)
                 }
                 None => (against.cloned(), None, Vec::new()),
             };
-            let ways = [
-                (&to_leader, 1),
-                (&to_follower, 1),
-                (&to_leader, 16),
-                (&to_leader, 64),
-            ];
+            let ways = [(&to_leader, 1), (&to_follower, 1), (&to_leader, 16), (&to_leader, 64)];
             for (load, (signer, connections)) in row.loads.iter_mut().zip(ways) {
                 if let Some(signer) = signer {
                     load.measure(signer, connections, &processes).await?;
@@ -360,8 +315,5 @@ fn percentile(values: &[f64], percent: usize) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let rank = sorted.len().saturating_mul(percent).div_ceil(100);
-    sorted
-        .get(rank.saturating_sub(1))
-        .copied()
-        .unwrap_or(f64::NAN)
+    sorted.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
 }

@@ -71,9 +71,7 @@ pub fn search(options: &Options) -> io::Result<bool> {
             results.mutants.push(result);
         }
     }
-    results
-        .write(&results_dir().join("mutants.json"))
-        .map_err(io::Error::other)?;
+    results.write(&results_dir().join("mutants.json")).map_err(io::Error::other)?;
     writeln!(io::stdout(), "{tally}")?;
     Ok(tally.is_ok())
 }
@@ -120,11 +118,7 @@ impl MutantSearch {
         let mut found = MutantSearchResult::default();
         for (tried, seed) in (1..=self.seeds).zip(seeds(self.mutant)) {
             found.tried = tried;
-            let schedule = Schedule {
-                seed,
-                span: SPAN,
-                theme: Some(theme(self.mutant)),
-            };
+            let schedule = Schedule { seed, span: SPAN, theme: Some(theme(self.mutant)) };
             let Some((noticed_by, text)) = catch(self.mutant, schedule) else {
                 continue;
             };
@@ -157,11 +151,7 @@ impl MutantSearch {
             caught: u64::try_from(found.caught.len()).unwrap_or(u64::MAX),
             needed: found.caught.first().copied(),
             invariants: noticed_by.into_iter().map(|(by, _)| by.clone()).collect(),
-            reproduce: format!(
-                "QUORATE_MUTANT='{}' make chaos-mutants SEEDS={}",
-                self.mutant.name(),
-                found.tried
-            ),
+            reproduce: format!("QUORATE_MUTANT='{}' make chaos-mutants SEEDS={}", self.mutant.name(), found.tried),
         }
     }
 }
@@ -221,18 +211,15 @@ fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
 const fn theme(mutant: Mutant) -> Theme {
     match mutant {
         Mutant::AppendNotSynced | Mutant::RestartTrustsPageCache => Theme::Restarts,
-        Mutant::VoteNotSynced | Mutant::LeaderRestoreLeftOn | Mutant::OwnSignatureAccused => {
-            Theme::Elections
-        }
+        Mutant::VoteNotSynced | Mutant::LeaderRestoreLeftOn | Mutant::OwnSignatureAccused => Theme::Elections,
         Mutant::ReleaseBeforeCommit
         | Mutant::DecisionFromLocalState
         | Mutant::TwoDigestsForOneLevelRound
         | Mutant::FollowerSigns
         | Mutant::OneStateDiffers => Theme::Mixed,
-        Mutant::WipedDiskAccepted
-        | Mutant::OlderDiskAccepted
-        | Mutant::CloneAccepted
-        | Mutant::EndAssumed => Theme::Disks,
+        Mutant::WipedDiskAccepted | Mutant::OlderDiskAccepted | Mutant::CloneAccepted | Mutant::EndAssumed => {
+            Theme::Disks
+        }
         Mutant::RecordSkipped | Mutant::SecondRecordWins => Theme::Signers,
         Mutant::PurgeBeforeSnapshotDurable | Mutant::SnapshotWithStaleWatermark => Theme::Snapshots,
         Mutant::FirstLevelIgnored

@@ -104,20 +104,13 @@ fn run_rounds(args: &Args, limit: Option<Duration>) -> ExitCode {
     }
 }
 
-fn start(
-    args: &Args,
-    limit: Option<Duration>,
-    chosen: &[Scenario],
-) -> Result<ExitCode, ScenarioError> {
+fn start(args: &Args, limit: Option<Duration>, chosen: &[Scenario]) -> Result<ExitCode, ScenarioError> {
     let dir = results_dir();
     let place = test_kit::place_for_nodes(&dir);
     stale::sweep(place);
     let scratch = Scratch::of_this_process(place);
     let runner = create_runner(&dir, &scratch)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(ScenarioError::system("cannot start tokio"))?;
     // Drop the scenario before `scratch`: this ends its processes and unmounts their disks.
     runtime.block_on(async {
@@ -177,19 +170,13 @@ async fn run_all(
     }
     // `make test` reports a skipped scenario itself.
     let may_skip = env::var_os(test_kit::SKIPS).is_some() && tally.failed() == 0;
-    Ok(if (tally.is_ok() || may_skip) && written.is_ok() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(if (tally.is_ok() || may_skip) && written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Removes the results of an earlier run, so that nobody reads them if this run is interrupted.
 fn remove_old_results(file: &Path) -> Result<(), ScenarioError> {
     match std::fs::remove_file(file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(ScenarioError::file(file)(error))
-        }
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(ScenarioError::file(file)(error)),
         Ok(()) | Err(_) => Ok(()),
     }
 }
@@ -263,13 +250,8 @@ mod tests {
         raft_store::disk::write_atomically(&file, &[b"{}".as_slice()]).unwrap();
         remove_old_results(&file).unwrap();
         assert!(!file.exists());
-        let error = remove_old_results(directory.path())
-            .unwrap_err()
-            .to_string();
-        assert!(
-            error.contains(directory.path().to_str().unwrap()),
-            "{error}"
-        );
+        let error = remove_old_results(directory.path()).unwrap_err().to_string();
+        assert!(error.contains(directory.path().to_str().unwrap()), "{error}");
     }
 
     #[test]

@@ -32,9 +32,7 @@ pub fn of(results: &Results) -> String {
         ("Mutants", mutants(results)),
         ("The machine", machine(results)),
     ];
-    let sections = sections
-        .into_iter()
-        .filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
+    let sections = sections.into_iter().filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
     format!(
         "# Reliability: the last run of the fault tests\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
         summary.headline,
@@ -58,25 +56,10 @@ fn failures(results: &Results) -> Option<String> {
         Some([scenario.name.clone(), what, code(&scenario.reproduce)])
     });
     let seeds = results.simulations.iter().flat_map(|range| &range.failing);
-    let simulated = seeds.map(|it| {
-        [
-            format!("seed {}", it.seed),
-            violations(&it.violations),
-            code(&it.reproduce),
-        ]
-    });
+    let simulated = seeds.map(|it| [format!("seed {}", it.seed), violations(&it.violations), code(&it.reproduce)]);
     let missed = results.mutants.iter().filter(|mutant| mutant.caught == 0);
-    let missed = missed.map(|it| {
-        [
-            it.name.clone(),
-            "the mutant was not caught".to_owned(),
-            code(&it.reproduce),
-        ]
-    });
-    table(
-        ["test", "what happened", "to run it again"],
-        real.chain(simulated).chain(missed),
-    )
+    let missed = missed.map(|it| [it.name.clone(), "the mutant was not caught".to_owned(), code(&it.reproduce)]);
+    table(["test", "what happened", "to run it again"], real.chain(simulated).chain(missed))
 }
 
 fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
@@ -101,17 +84,7 @@ fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
             ms(figures.recovery_ms),
         ]
     });
-    let heads = [
-        "scenario",
-        "faults",
-        "result",
-        "signed",
-        "refused",
-        "failed",
-        "lost",
-        "longest gap",
-        "recovery",
-    ];
+    let heads = ["scenario", "faults", "result", "signed", "refused", "failed", "lost", "longest gap", "recovery"];
     Some(format!("{SCENARIOS}\n\n{}", table(heads, rows)?))
 }
 
@@ -123,32 +96,16 @@ fn gaps(scenarios: &[ScenarioResult]) -> Option<String> {
     let rows = by_fault.into_iter().map(|(fault, mut times)| {
         times.sort_unstable();
         let (median, longest) = (times.get(times.len() / 2), times.last());
-        [
-            fault.to_owned(),
-            times.len().to_string(),
-            ms(median.copied()),
-            ms(longest.copied()),
-        ]
+        [fault.to_owned(), times.len().to_string(), ms(median.copied()), ms(longest.copied())]
     });
-    table(
-        ["nothing is signed after", "times", "median", "longest"],
-        rows,
-    )
+    table(["nothing is signed after", "times", "median", "longest"], rows)
 }
 
 fn simulations(results: &Results) -> Option<String> {
     let ranges = results.simulations.iter().map(|range| {
-        [
-            code(&range.reproduce),
-            range.seeds.to_string(),
-            range.failing.len().to_string(),
-            code(&range.trace_hash),
-        ]
+        [code(&range.reproduce), range.seeds.to_string(), range.failing.len().to_string(), code(&range.trace_hash)]
     });
-    let ranges = table(
-        ["command", "schedules", "failed", "hash of the histories"],
-        ranges,
-    )?;
+    let ranges = table(["command", "schedules", "failed", "hash of the histories"], ranges)?;
     let mut counts = BTreeMap::<&str, BTreeMap<&str, u64>>::new();
     for (what, times) in results.simulations.iter().flat_map(|range| &range.coverage) {
         let (group, name) = what.split_once(": ").unwrap_or(("other", what));
@@ -156,9 +113,7 @@ fn simulations(results: &Results) -> Option<String> {
         *count = count.saturating_add(*times);
     }
     let counts = counts.into_iter().map(|(group, counts)| {
-        let counts = counts
-            .iter()
-            .map(|(name, times)| format!("{name} ({times})"));
+        let counts = counts.iter().map(|(name, times)| format!("{name} ({times})"));
         [group.to_owned(), counts.collect::<Vec<_>>().join(", ")]
     });
     let counts = table(["kind", "how often each situation occurred"], counts);
@@ -168,11 +123,7 @@ fn simulations(results: &Results) -> Option<String> {
 fn mutants(results: &Results) -> Option<String> {
     let rows = results.mutants.iter().map(|mutant| {
         let seed = mutant.needed.map(|seed| seed.to_string());
-        [
-            mutant.name.clone(),
-            seed.unwrap_or_else(|| "**none**".to_owned()),
-            mutant.invariants.join(", "),
-        ]
+        [mutant.name.clone(), seed.unwrap_or_else(|| "**none**".to_owned()), mutant.invariants.join(", ")]
     });
     table(["mutant", "first seed that caught it", "noticed by"], rows)
 }
@@ -180,13 +131,8 @@ fn mutants(results: &Results) -> Option<String> {
 fn machine(results: &Results) -> Option<String> {
     let origin = results.origins.last()?;
     let (versions, machine) = (&origin.versions, &origin.machine);
-    let rows = results.measured.iter().map(|it| {
-        [
-            it.what.clone(),
-            format!("{} us", it.p50_us),
-            format!("{} us", it.p99_us),
-        ]
-    });
+    let rows =
+        results.measured.iter().map(|it| [it.what.clone(), format!("{} us", it.p50_us), format!("{} us", it.p99_us)]);
     let text = format!(
         "{}, Quorate {} at commit {}, openraft {}, rocksdb {}. {} on {}, {} cores.\n\n{}",
         origin.date(),
@@ -203,14 +149,9 @@ fn machine(results: &Results) -> Option<String> {
 }
 
 /// Returns a table, unless it has no rows.
-fn table<const N: usize>(
-    heads: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
-) -> Option<String> {
+fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Option<String> {
     let cell = |text: String| text.replace('|', "\\|").replace('\n', " ");
-    let rows: String = rows
-        .map(|row| format!("\n| {} |", row.map(cell).join(" | ")))
-        .collect();
+    let rows: String = rows.map(|row| format!("\n| {} |", row.map(cell).join(" | "))).collect();
     (!rows.is_empty()).then(|| format!("| {} |\n{}|{rows}", heads.join(" | "), "|---".repeat(N)))
 }
 
@@ -228,20 +169,13 @@ mod tests {
     use crate::results::{Figures, GapAfter, KILL_LEADER};
 
     fn report(outcome: ScenarioOutcome, invariant: &str) -> String {
-        let gap = |ms| GapAfter {
-            fault: KILL_LEADER.to_owned(),
-            ms,
-        };
+        let gap = |ms| GapAfter { fault: KILL_LEADER.to_owned(), ms };
         let scenario = ScenarioResult {
             name: "power cut".to_owned(),
             text: String::new(),
             seed: 1,
             outcome,
-            violations: vec![Broken {
-                invariant: invariant.to_owned(),
-                at_ms: 7,
-                text: "a | b\nc".to_owned(),
-            }],
+            violations: vec![Broken { invariant: invariant.to_owned(), at_ms: 7, text: "a | b\nc".to_owned() }],
             figures: Figures {
                 signed: 11,
                 refused: 12,
@@ -254,10 +188,7 @@ mod tests {
             reproduce: "again".to_owned(),
             history: None,
         };
-        of(&Results {
-            scenarios: vec![scenario],
-            ..Results::default()
-        })
+        of(&Results { scenarios: vec![scenario], ..Results::default() })
     }
 
     #[test]
@@ -267,11 +198,7 @@ mod tests {
             (ScenarioOutcome::Broken, "I1", "Quorate signed twice."),
             (ScenarioOutcome::Broken, "I7", "Quorate signed twice."),
             (ScenarioOutcome::Broken, "I5", both),
-            (
-                ScenarioOutcome::Held,
-                "",
-                "All promises held, but not all tests ran.",
-            ),
+            (ScenarioOutcome::Held, "", "All promises held, but not all tests ran."),
             (ScenarioOutcome::Failed(why()), "", "Nothing was tested"),
             (ScenarioOutcome::Skipped(why()), "", "Nothing was tested"),
         ] {

@@ -57,19 +57,13 @@ static TURN: Mutex<()> = Mutex::const_new(());
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId {
-        leader_id: term.into(),
-        index,
-    }
+    LogId { leader_id: term.into(), index }
 }
 
 /// Creates an entry whose content depends on its index.
 fn entry(term: u64, index: u64) -> Entry {
     let act = Action::Command(StoredCommand::Format { format: 1 });
-    let proposal = Proposal {
-        at_s: index,
-        action: act,
-    };
+    let proposal = Proposal { at_s: index, action: act };
     Entry::new(id(term, index), EntryPayload::Normal(proposal))
 }
 
@@ -104,10 +98,7 @@ async fn child() {
         println!("entry {index}");
         log.save_committed(Some(id(term, index))).await.unwrap();
         if index % 50 == 49 && index > start + 20 {
-            let meta = SnapshotMeta {
-                last_log_id: Some(id(term, index)),
-                ..SnapshotMeta::default()
-            };
+            let meta = SnapshotMeta { last_log_id: Some(id(term, index)), ..SnapshotMeta::default() };
             log.publish_snapshot(&meta, b"state").unwrap();
             log.purge(id(term, index - 20)).await.unwrap();
         }
@@ -188,11 +179,7 @@ impl Machine {
         }
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
-        Some(Self {
-            control: mount.control(),
-            _mount: mount,
-            directory,
-        })
+        Some(Self { control: mount.control(), _mount: mount, directory })
     }
 
     fn path(&self) -> PathBuf {
@@ -227,18 +214,10 @@ async fn look(path: &Path) -> Result<Found, DataDirError> {
 }
 
 /// Runs the store until a power cut at a random fsync or operation. Returns what it acknowledged.
-fn run_until_cut(
-    machine: &Machine,
-    random: &mut ChaCha8Rng,
-    survivals: &[Survival],
-) -> (Acknowledged, Survival) {
+fn run_until_cut(machine: &Machine, random: &mut ChaCha8Rng, survivals: &[Survival]) -> (Acknowledged, Survival) {
     match random.random_range(0..3) {
-        0 => machine
-            .control
-            .cut_at_fsync(random.random_range(1..150), When::Before),
-        1 => machine
-            .control
-            .cut_at_fsync(random.random_range(1..150), When::After),
+        0 => machine.control.cut_at_fsync(random.random_range(1..150), When::Before),
+        1 => machine.control.cut_at_fsync(random.random_range(1..150), When::After),
         _ => machine.control.cut_at_op(random.random_range(1..600)),
     }
     let running = Running::start(&machine.path(), "use");
@@ -254,9 +233,7 @@ fn run_until_cut(
 /// refuses to start.
 fn is_nameless(error: &DataDirError) -> bool {
     let words = error.to_string();
-    error.exit_code() == 65
-        && words.contains("db/MANIFEST-")
-        && words.contains("No such file or directory")
+    error.exit_code() == 65 && words.contains("db/MANIFEST-") && words.contains("No such file or directory")
 }
 
 /// Cuts the power repeatedly. After each cut, the node must have all that it acknowledged.
@@ -301,10 +278,7 @@ async fn restarts(options: Options, survivals: &[Survival]) {
          logs with an end that could not be read; {nameless} databases without a manifest",
         seeds * 8
     );
-    assert!(
-        entries > 200,
-        "{entries} entries are too few to prove anything"
-    );
+    assert!(entries > 200, "{entries} entries are too few to prove anything");
     assert!(dropped > 40, "the cuts dropped only {dropped} changes");
 }
 
@@ -334,10 +308,7 @@ async fn a_failed_fsync_ends_the_process_and_loses_nothing_r6() {
         assert_eq!(status.code(), Some(74), "fsync {number}: {heard:?}");
         machine.control.reboot(Survival::Keep, 0);
         let found = look(&machine.path()).await.unwrap();
-        assert!(
-            found.vote >= heard.vote && found.last >= heard.entry,
-            "fsync {number}: {found:?}, {heard:?}"
-        );
+        assert!(found.vote >= heard.vote && found.last >= heard.entry, "fsync {number}: {found:?}, {heard:?}");
     }
 }
 

@@ -73,10 +73,7 @@ pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
     let reader = StateMachine::open(log.clone()).map_err(damaged)?.reader();
     let (state, applied) = reader.with_whole_log(&log).map_err(damaged)?;
     let (cluster, peers) = ((binding.cluster_id, binding.me), data_dir.peer_records());
-    Ok(WatermarkExport {
-        from_disk: true,
-        ..WatermarkExport::of(&state, applied, cluster, peers)
-    })
+    Ok(WatermarkExport { from_disk: true, ..WatermarkExport::of(&state, applied, cluster, peers) })
 }
 
 impl OldCluster {
@@ -87,10 +84,7 @@ impl OldCluster {
     pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self, ExitError> {
         exports.sort_by_key(|export| export.applied);
         let Some(newest) = exports.last() else {
-            return Err(ExitError::new(
-                Exit::Config,
-                "no backup; use `--watermarks`",
-            ));
+            return Err(ExitError::new(Exit::Config, "no backup; use `--watermarks`"));
         };
         let mut others = exports.iter();
         if let Some(other) = others.find(|other| other.cluster_id != newest.cluster_id) {
@@ -132,9 +126,7 @@ impl OldCluster {
     fn add(&mut self, key: ExportedKey) {
         let hash = key.public_key_hash;
         let watermarks = key.enrolled.watermarks.iter();
-        let mut levels: Vec<_> = watermarks
-            .map(|watermark| (watermark.chain, watermark.level))
-            .collect();
+        let mut levels: Vec<_> = watermarks.map(|watermark| (watermark.chain, watermark.level)).collect();
         for (chain, level) in &levels {
             let signed = self.signed.entry((hash, *chain)).or_insert(*level);
             *signed = (*level).max(*signed);
@@ -168,10 +160,7 @@ impl OldCluster {
     pub fn enrollments(&self, mut first: FirstLevels) -> Result<Vec<Enrollment>, ExitError> {
         if mutant::active(Mutant::RecoveredFromBackup) {
             first.margin = 0;
-            first
-                .heads
-                .values_mut()
-                .for_each(|head| *head = Level::ZERO);
+            first.heads.values_mut().for_each(|head| *head = Level::ZERO);
         }
         let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
         let enrollments = enabled.map(|(hash, key)| {
@@ -197,20 +186,12 @@ impl OldCluster {
                 }
             };
             let closed = self.closed(*hash, &chains, &first.heads).take(IMPORTS_MAX);
-            let imports = closed.map(|(chain, level)| ImportedWatermark {
-                chain,
-                kind: None,
-                level,
-                round: None,
-            });
+            let imports = closed.map(|(chain, level)| ImportedWatermark { chain, kind: None, level, round: None });
             Ok(Enrollment {
                 imports: imports.collect(),
                 generation: 0,
                 public_key: key.public_key.clone(),
-                policy: Policy {
-                    chains,
-                    ..key.enrolled.policy.clone()
-                },
+                policy: Policy { chains, ..key.enrolled.policy.clone() },
             })
         });
         enrollments.collect()
@@ -227,9 +208,7 @@ impl OldCluster {
         let signed = signed.map(|((_, chain), level)| (*chain, *level));
         let heads = heads.iter().map(|(chain, head)| (*chain, *head));
         let mut all = migrate::highest(signed.chain(heads));
-        all.retain(|chain, _| {
-            chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed)
-        });
+        all.retain(|chain, _| chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed));
         all.into_iter()
     }
 }
@@ -241,18 +220,14 @@ fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostClus
     let earlier = earlier.flat_map(|(nodes, stopped)| {
         nodes.iter().map(move |node| {
             let (address, fingerprint) = (node.address.clone(), node.fingerprint);
-            let member = Member {
-                address,
-                fingerprint,
-            };
+            let member = Member { address, fingerprint };
             (&node.cluster_id, node.id, member, stopped)
         })
     });
     let mut lost = BTreeMap::<_, LostCluster>::new();
     for (cluster, id, member, stopped) in own.chain(earlier) {
-        let cluster = <[u8; 16]>::from_hex(cluster).map_err(|_invalid| {
-            ExitError::failed(format!("{cluster:?} in the backup is no id of a cluster"))
-        })?;
+        let cluster = <[u8; 16]>::from_hex(cluster)
+            .map_err(|_invalid| ExitError::failed(format!("{cluster:?} in the backup is no id of a cluster")))?;
         let nodes = &mut lost.entry(cluster).or_default().nodes;
         nodes.insert(id, LostNode { member, stopped });
     }
@@ -266,15 +241,8 @@ impl FirstLevels {
     /// # Errors
     /// Returns an error that names the level.
     pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<(), ExitError> {
-        let mut given = self
-            .given
-            .iter()
-            .filter(|(chain, _)| !self.heads.contains_key(chain));
-        let low = given.find(|(chain, level)| {
-            chains
-                .first_level(*chain)
-                .is_some_and(|first| first < *level)
-        });
+        let mut given = self.given.iter().filter(|(chain, _)| !self.heads.contains_key(chain));
+        let low = given.find(|(chain, level)| chains.first_level(*chain).is_some_and(|first| first < *level));
         low.map_or(Ok(()), |(chain, level)| {
             Err(ExitError::failed(format!(
                 "{key} is enrolled already, and may sign again what the old cluster has signed on \

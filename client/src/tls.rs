@@ -29,9 +29,7 @@ pub(crate) fn config(trusted: Option<&[u8]>) -> Result<ClientConfig, String> {
     let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
     let issued = issued.map_err(|error| invalid(error.to_string()))?;
     let verifier = Arc::new(Verifier { trusted, issued });
-    let config = config
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
+    let config = config.dangerous().with_custom_certificate_verifier(verifier);
     Ok(config.with_no_client_auth())
 }
 
@@ -55,8 +53,7 @@ impl ServerCertVerifier for Verifier {
         if self.trusted.contains(certificate) {
             return Ok(ServerCertVerified::assertion());
         }
-        self.issued
-            .verify_server_cert(certificate, others, name, ocsp, now)
+        self.issued.verify_server_cert(certificate, others, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -65,8 +62,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued
-            .verify_tls12_signature(message, certificate, signature)
+        self.issued.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -75,8 +71,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued
-            .verify_tls13_signature(message, certificate, signature)
+        self.issued.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

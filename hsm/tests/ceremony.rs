@@ -1,10 +1,6 @@
 //! Key ceremonies with SoftHSM tokens.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a test may panic"
-)]
+#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test may panic")]
 
 #[path = "ceremony/copying.rs"]
 mod copying;

@@ -66,11 +66,7 @@ impl AuditFile {
     pub fn open(path: &Path) -> Result<Self, ExitError> {
         Ok(Self {
             path: path.to_owned(),
-            end: Mutex::new(End {
-                file: append_to(path)?,
-                torn: false,
-                failing: false,
-            }),
+            end: Mutex::new(End { file: append_to(path)?, torn: false, failing: false }),
             lost: Counter::default(),
         })
     }
@@ -131,12 +127,7 @@ impl AuditFile {
         let mut time = String::new();
         // Only people read the time of day, so it may be missing.
         SystemTime.format_time(&mut Writer::new(&mut time)).ok();
-        let line = Line {
-            at_us: monotonic_us(),
-            node,
-            event,
-            time,
-        };
+        let line = Line { at_us: monotonic_us(), node, event, time };
         let text = serde_json::to_string(&line).map_err(io::Error::other);
         let written = text.and_then(|text| end.write(text + "\n"));
         match written {
@@ -195,7 +186,5 @@ pub fn monotonic_us() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(now.tv_nsec).unwrap_or(0);
-    seconds
-        .saturating_mul(1_000_000)
-        .saturating_add(nanos / 1_000)
+    seconds.saturating_mul(1_000_000).saturating_add(nanos / 1_000)
 }

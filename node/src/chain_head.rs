@@ -35,13 +35,7 @@ pub struct ChainHead(watch::Sender<Option<(ChainId, Level)>>);
 impl ChainHead {
     /// Keeps asking an octez-node: at most once in `interval`, and once a minute on Mainnet. Runs until it is
     /// aborted.
-    pub async fn watch(
-        self,
-        node: OctezNode,
-        interval: Duration,
-        metrics: Arc<Metrics>,
-        problems: Problems,
-    ) {
+    pub async fn watch(self, node: OctezNode, interval: Duration, metrics: Arc<Metrics>, problems: Problems) {
         let mut pause = interval;
         let level = Gauge::<i64>::default();
         let help = "Level of the chain's head, 0 if the octez-node does not respond or is behind";
@@ -53,9 +47,7 @@ impl ChainHead {
             level.set(head.map_or(0, |(_, level)| level.get().into()));
             let before = self.0.send_replace(head);
             let rise = head.zip(before);
-            let rise = rise.map_or(0, |((_, now), (_, then))| {
-                now.get().saturating_sub(then.get())
-            });
+            let rise = rise.map_or(0, |((_, now), (_, then))| now.get().saturating_sub(then.get()));
             let next = pause.saturating_mul(LEVELS_BETWEEN).checked_div(rise);
             // It only doubles, because a short pause says little about the speed of the chain.
             let longest = pause.saturating_mul(2).min(interval.saturating_mul(MINUTE));
@@ -72,17 +64,11 @@ impl ChainHead {
     /// Returns a refusal if the message is for a level that the chain reaches much later. If the key has
     /// signed such a level already, the head is wrong.
     #[must_use]
-    pub fn refuses(
-        &self,
-        message: &ConsensusMessage,
-        key: Option<&EnrolledKey>,
-    ) -> Option<Refusal> {
+    pub fn refuses(&self, message: &ConsensusMessage, key: Option<&EnrolledKey>) -> Option<Refusal> {
         let (chain, head) = (*self.0.borrow())?;
         let requested = message.level_round();
         let is_above = |at: LevelRound| at.level.get() > head.get().saturating_add(LEVELS_MAX);
-        let watermarks = Kind::ALL
-            .iter()
-            .filter_map(|kind| key?.watermarks.get(&(chain, *kind)));
+        let watermarks = Kind::ALL.iter().filter_map(|kind| key?.watermarks.get(&(chain, *kind)));
         let mut granted = watermarks.filter(|watermark| watermark.granted().0.is_some());
         let is_refused = message.chain() == chain
             && is_above(requested)

@@ -41,8 +41,7 @@ pub(crate) async fn send(url: HeartbeatUrl, admin: Arc<Admin>) {
 }
 
 async fn request(url: &HeartbeatUrl) -> Result<(), String> {
-    let failed =
-        |error: reqwest::Error| format!("does not answer: {}", describe(&error.without_url()));
+    let failed = |error: reqwest::Error| format!("does not answer: {}", describe(&error.without_url()));
     let http = http_client::for_url(url.secret().as_str(), PATIENCE).map_err(failed)?;
     let answer = http.get(url.secret().clone()).send().await;
     match answer.map_err(failed)?.status() {

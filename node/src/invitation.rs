@@ -92,11 +92,7 @@ pub struct Welcome {
 impl Invitation {
     /// Returns how many guests are still expected.
     pub fn missing(&self) -> usize {
-        let places = if self.replaces.is_empty() {
-            2
-        } else {
-            self.replaces.len()
-        };
+        let places = if self.replaces.is_empty() { 2 } else { self.replaces.len() };
         places.saturating_sub(self.guests.len())
     }
 
@@ -107,8 +103,7 @@ impl Invitation {
 
     /// Adds a guest, in place of an earlier one at its address.
     pub(crate) fn admit(&mut self, guest: Guest) -> Result<(), String> {
-        self.guests
-            .retain(|other| other.member.address != guest.member.address);
+        self.guests.retain(|other| other.member.address != guest.member.address);
         if self.missing() == 0 {
             let here: Vec<_> = self.guests.iter().map(Guest::describe).collect();
             return Err(format!(
@@ -116,14 +111,9 @@ impl Invitation {
                 here.join(" and ")
             ));
         }
-        let is_same = |other: &&Guest| {
-            other.name == guest.name || other.member.fingerprint == guest.member.fingerprint
-        };
+        let is_same = |other: &&Guest| other.name == guest.name || other.member.fingerprint == guest.member.fingerprint;
         if let Some(other) = self.guests.iter().find(is_same) {
-            return Err(format!(
-                "{} has the same name or node key. Is this machine a copy of it?",
-                other.describe()
-            ));
+            return Err(format!("{} has the same name or node key. Is this machine a copy of it?", other.describe()));
         }
         self.guests.push(guest);
         Ok(())
@@ -139,24 +129,13 @@ impl Guest {
 
 /// Returns `HOST:PORT` as people type it: without the usual port, and then without brackets.
 pub fn short(address: &str) -> &str {
-    address
-        .strip_suffix(":7101")
-        .map_or(address, |host| host.trim_matches(['[', ']']))
+    address.strip_suffix(":7101").map_or(address, |host| host.trim_matches(['[', ']']))
 }
 
 /// Says that the machine `who` at `from` cannot reach a port of another.
 pub fn firewall(who: &str, from: &str, to: &str, why: &str) -> String {
-    let host = |address: &str| {
-        address
-            .rsplit_once(':')
-            .map_or(address, |(host, _)| host)
-            .replace(['[', ']'], "")
-    };
-    let (from, port, to) = (
-        host(from),
-        to.rsplit(':').next().unwrap_or_default(),
-        host(to),
-    );
+    let host = |address: &str| address.rsplit_once(':').map_or(address, |(host, _)| host).replace(['[', ']'], "");
+    let (from, port, to) = (host(from), to.rsplit(':').next().unwrap_or_default(), host(to));
     let why = why.split(" (os error").next().unwrap_or(why);
     format!(
         "{to} does not answer on port {port}: {why}.\nIs Quorate running there? Does its firewall let {who} in? On {to}:\n\n    \

@@ -21,21 +21,11 @@ pub(crate) fn haproxy(config: &Config, hosts: &[(String, &str)]) -> Option<Strin
     let is_server = |line: &&str| line.contains(" check port ");
     let lines = lines(config, hosts);
     let servers = lines.iter().map(String::as_str).filter(is_server);
-    let limit = |times: &Times| {
-        format!(
-            "timeout server {}ms",
-            times.deadline.as_millis().saturating_add(500)
-        )
-    };
+    let limit = |times: &Times| format!("timeout server {}ms", times.deadline.as_millis().saturating_add(500));
     let file = HAPROXY.replace(&limit(&Times::default()), &limit(&config.times));
     let others = file.lines().skip(1).filter(|line| !is_server(line));
     let first = "# HAProxy in front of your Quorate nodes. Fetch this file again when they change.";
-    let all: Vec<_> = [first]
-        .into_iter()
-        .chain(others)
-        .chain(servers)
-        .chain([""])
-        .collect();
+    let all: Vec<_> = [first].into_iter().chain(others).chain(servers).chain([""]).collect();
     (!hosts.is_empty() && config.signer.tls.is_none()).then(|| all.join("\n"))
 }
 
@@ -53,8 +43,7 @@ fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> V
     let (signer, ops) = (signer.port(), ops.port());
     let from = |file: &str, start: &str| -> Vec<String> {
         let first = file.lines().filter(|line| line.trim().starts_with(start));
-        let first =
-            first.filter(|line| line.contains(EXAMPLE) || line.contains(EXAMPLE_STANDS_FOR));
+        let first = first.filter(|line| line.contains(EXAMPLE) || line.contains(EXAMPLE_STANDS_FOR));
         let of_nodes = first.flat_map(|line| {
             (101..).zip(hosts).map(move |(stands_for, (name, host))| {
                 line.replace(" n1 ", &format!(" {name} "))
@@ -67,10 +56,7 @@ fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> V
     };
     let targets = hosts.iter().map(|(_, host)| format!("\"{host}:{ops}\""));
     let targets: Vec<String> = targets.collect();
-    let prometheus = format!(
-        "      static_configs: [{{ targets: [{}] }}]",
-        targets.join(", ")
-    );
+    let prometheus = format!("      static_configs: [{{ targets: [{}] }}]", targets.join(", "));
     let title = |text: &str| vec![text.to_owned()];
     [
         title("now write the new nodes into your load balancer and Prometheus, instead of the old ones"),
@@ -100,9 +86,7 @@ mod tests {
         let lines = new_lines(&hosts, port(6732), port(7201));
         let examples = [HAPROXY, NGINX].concat();
         let examples: Vec<&str> = examples.lines().collect();
-        let found = lines
-            .iter()
-            .filter(|line| examples.contains(&line.as_str()));
+        let found = lines.iter().filter(|line| examples.contains(&line.as_str()));
         let titles_and_prometheus = 7;
         assert_eq!(found.count() + titles_and_prometheus, lines.len());
         assert_eq!(lines.len(), 15 + titles_and_prometheus, "{lines:#?}");

@@ -81,7 +81,8 @@ impl FromStr for OctezNode {
             false => format!("http://{node}").parse(),
         };
         // The text may have a password, so it is not repeated.
-        let node = node.map_err(|_text| "this is not the address of an octez-node; write one such as http://127.0.0.1:8732")?;
+        let node =
+            node.map_err(|_text| "this is not the address of an octez-node; write one such as http://127.0.0.1:8732")?;
         let http = Arc::default();
         Ok(Self { chain, node, http })
     }
@@ -174,10 +175,7 @@ impl OctezNode {
     /// Returns the address for messages. The rest of the URL may have a password or the key of an account.
     pub fn name(&self) -> String {
         let url = reqwest::Url::parse(&self.node.to_string());
-        url.map_or_else(
-            |_wrong| String::new(),
-            |url| url.origin().ascii_serialization(),
-        )
+        url.map_or_else(|_wrong| String::new(), |url| url.origin().ascii_serialization())
     }
 
     async fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T, ExitError> {
@@ -201,15 +199,10 @@ impl OctezNode {
         let status = answer.status();
         if status.is_redirection() {
             let location = answer.headers().get(LOCATION);
-            let location =
-                location.and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
-            let other = location.map_or_else(
-                || "the address that it names".to_owned(),
-                |url| url.origin().ascii_serialization(),
-            );
-            return Err(ExitError::failed(format!(
-                "{node} only redirects to another address, so use {other}"
-            )));
+            let location = location.and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
+            let other = location
+                .map_or_else(|| "the address that it names".to_owned(), |url| url.origin().ascii_serialization());
+            return Err(ExitError::failed(format!("{node} only redirects to another address, so use {other}")));
         }
         let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);
         let understood = match body.collect().await {
@@ -229,10 +222,7 @@ impl OctezNode {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "it may refuse an old head, and allows nothing"
-)]
+#[expect(clippy::disallowed_methods, reason = "it may refuse an old head, and allows nothing")]
 fn now() -> SystemTime {
     SystemTime::now()
 }

@@ -73,10 +73,7 @@ fn next_steps(status: &Status, health: &Health) -> Markup {
     let mut steps = status.warnings.clone();
     match status.me {
         Some(_) => {
-            steps.splice(
-                ..0,
-                status.keys.iter().filter_map(|key| key.problem.clone()),
-            );
+            steps.splice(..0, status.keys.iter().filter_map(|key| key.problem.clone()));
             let failed = health.failed.iter();
             steps.extend(failed.map(|check| format!("this node is not ready: {}", why(*check))));
             steps.extend(status.advice());
@@ -164,11 +161,7 @@ fn keys(status: &Status, state: &StateRef<'_>, now_s: u64) -> Markup {
 }
 
 /// Lists the high watermarks of a key.
-fn last_signed(
-    state: &StateRef<'_>,
-    (hash, key): (&PublicKeyHash, &EnrolledKey),
-    now_s: u64,
-) -> Markup {
+fn last_signed(state: &StateRef<'_>, (hash, key): (&PublicKeyHash, &EnrolledKey), now_s: u64) -> Markup {
     let age = |at_s: u64| duration(now_s.saturating_sub(at_s));
     html! {
         @if key.watermarks.is_empty() { p { "nothing signed yet" } }

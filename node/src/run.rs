@@ -108,27 +108,13 @@ fn start(file: &Path) -> Result<(), ExitError> {
     let data_dir = retry(open, DataDirError::may_pass)?;
     // Each takes about 20 ms, in which this node signs nothing.
     let keys = data_dir.read_ahead(|| LateKeys::open(&config.keystores, &config.signer.bakers))?;
-    let listeners = retry(
-        || runtime.block_on(Listeners::bind(&config)),
-        |error| error.exit == Exit::Io,
-    )?;
-    let result = runtime.block_on(run(
-        config,
-        hangup,
-        certificate,
-        audit,
-        data_dir,
-        keys,
-        listeners,
-    ));
+    let listeners = retry(|| runtime.block_on(Listeners::bind(&config)), |error| error.exit == Exit::Io)?;
+    let result = runtime.block_on(run(config, hangup, certificate, audit, data_dir, keys, listeners));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 
-#[expect(
-    clippy::too_many_lines,
-    reason = "the parts of a node, in the order in which they start"
-)]
+#[expect(clippy::too_many_lines, reason = "the parts of a node, in the order in which they start")]
 async fn run(
     config: Config,
     hangup: Signal,
@@ -155,19 +141,9 @@ async fn run(
     let problems = Problems::default();
     problems.set_source("log.level", config.log.level.clone().err());
     let monitor = Monitor::start(Facts::source(&cluster), &config.times);
-    let admin = Admin::new(
-        &config,
-        cluster.clone(),
-        Arc::clone(&keyring),
-        Arc::clone(&metrics),
-        problems.clone(),
-    );
+    let admin = Admin::new(&config, cluster.clone(), Arc::clone(&keyring), Arc::clone(&metrics), problems.clone());
     host.set(Arc::<Admin>::downgrade(&admin)).ok();
-    let ops = Ops::new(
-        monitor.clone(),
-        Arc::clone(&metrics),
-        Arc::<Admin>::clone(&admin),
-    );
+    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), Arc::<Admin>::clone(&admin));
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         signer = %config.signer.listen,
@@ -193,10 +169,7 @@ async fn run(
     tasks.spawn(serve_ops(listeners.ops, ops, drain.ended()));
     tasks.spawn(systemd::report_alive(monitor.clone(), problems.clone()));
     tasks.spawn(keys.watch(problems.clone()));
-    let tls = certificate
-        .as_ref()
-        .map(Certificate::acceptor)
-        .transpose()?;
+    let tls = certificate.as_ref().map(Certificate::acceptor).transpose()?;
     if let Some(certificate) = certificate {
         let (gauge, help) = (Gauge::default(), "Seconds until the HTTPS certificate ends");
         metrics.register_one("https_certificate_seconds_left", help, &gauge);
@@ -213,15 +186,7 @@ async fn run(
             tracing::error!(%error, "the admin socket failed");
         }
     });
-    let signing = Signing {
-        cluster: cluster.clone(),
-        keyring,
-        config,
-        tls,
-        metrics,
-        monitor,
-        head,
-    };
+    let signing = Signing { cluster: cluster.clone(), keyring, config, tls, metrics, monitor, head };
     tasks.spawn(signing.serve(listeners.signer, drain.clone()));
     tasks.spawn(reopening);
 
@@ -231,10 +196,7 @@ async fn run(
         error = cluster.must_stop() => return Err(error),
     };
     systemd::report("STOPPING=1");
-    tracing::info!(
-        reason,
-        "draining; send the signal again to stop immediately"
-    );
+    tracing::info!(reason, "draining; send the signal again to stop immediately");
     tokio::select! {
         () = drain.run(&cluster) => {}
         error = cluster.must_stop() => return Err(error),
@@ -256,24 +218,13 @@ fn watch_chain(admin: &Arc<Admin>, tasks: &mut JoinSet<()>) -> ChainHead {
     let (config, cluster, witness) = (&admin.config, &admin.cluster, &admin.witness);
     let head = ChainHead::default();
     witness.register(&admin.metrics, cluster.clone());
-    tasks.spawn(
-        witness
-            .clone()
-            .count(cluster.clone(), config.clone(), head.clone()),
-    );
+    tasks.spawn(witness.clone().count(cluster.clone(), config.clone(), head.clone()));
     tasks.spawn(admin::share_records(Arc::clone(admin)));
-    tasks.spawn(
-        witness
-            .clone()
-            .read_cards(cluster.clone(), config.times.clone()),
-    );
+    tasks.spawn(witness.clone().read_cards(cluster.clone(), config.times.clone()));
     if let Some(node) = &config.octez_node {
         let (metrics, problems) = (Arc::clone(&admin.metrics), admin.problems.clone());
         let (times, interval) = (config.times.clone(), config.times.witness_interval);
-        tasks.spawn(
-            head.clone()
-                .watch(node.clone(), interval, metrics, problems),
-        );
+        tasks.spawn(head.clone().watch(node.clone(), interval, metrics, problems));
         let mempool = (node.clone(), head.clone());
         tasks.spawn(witness.clone().watch(cluster.clone(), mempool, times));
     }
@@ -300,9 +251,8 @@ impl Listeners {
             signer: bind("signer.listen", config.signer.listen).await?,
             ops: bind("ops.listen", config.ops_listen).await?,
             // The data directory is locked, so an existing socket is stale.
-            admin: admin::bind(&socket).map_err(|error| {
-                io_error(&format!("cannot listen on {}", socket.display()), &error)
-            })?,
+            admin: admin::bind(&socket)
+                .map_err(|error| io_error(&format!("cannot listen on {}", socket.display()), &error))?,
         })
     }
 }
@@ -314,9 +264,7 @@ async fn bind(field: &str, address: SocketAddr) -> Result<TcpListener, ExitError
             Some(Errno::ADDRNOTAVAIL) => {
                 format!("add {ip} to a network interface, or correct {field}")
             }
-            Some(Errno::AFNOSUPPORT) => {
-                "turn on IPv6 in the kernel, or use an IPv4 address".to_owned()
-            }
+            Some(Errno::AFNOSUPPORT) => "turn on IPv6 in the kernel, or use an IPv4 address".to_owned(),
             Some(Errno::ACCESS) => "use a port above 1023".to_owned(),
             _ => format!("see what uses the port with `ss -ltnp 'sport = :{port}'`"),
         };

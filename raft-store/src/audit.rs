@@ -165,27 +165,16 @@ impl AuditedWatermark {
         level_round: LevelRound,
         digest: Option<Digest>,
     ) -> Self {
-        Self {
-            key,
-            chain,
-            kind,
-            level_round,
-            digest: digest.map_or_else(String::new, |digest| digest.to_string()),
-        }
+        Self { key, chain, kind, level_round, digest: digest.map_or_else(String::new, |digest| digest.to_string()) }
     }
 
     /// Returns the high watermark that an entry raises, if it is an [`Advance`](Action::Advance).
     #[must_use]
     pub fn raised_by(entry: &Entry) -> Option<Self> {
         match &entry.payload {
-            EntryPayload::Normal(Proposal {
-                action: Action::Advance(advance),
-                ..
-            }) => Some(Self::new(
-                (advance.key, advance.chain, advance.kind),
-                advance.level_round,
-                Some(advance.digest),
-            )),
+            EntryPayload::Normal(Proposal { action: Action::Advance(advance), .. }) => {
+                Some(Self::new((advance.key, advance.chain, advance.kind), advance.level_round, Some(advance.digest)))
+            }
             EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => None,
         }
     }
@@ -227,27 +216,20 @@ impl Auditor {
     /// nothing that it does as a leader comes before this.
     pub(crate) fn writing_vote(&self, vote: &Vote) {
         if self.is_mine(vote) && vote.committed {
-            self.emit(|| AuditEvent::BecameLeader {
-                term: vote.leader_id.term,
-            });
+            self.emit(|| AuditEvent::BecameLeader { term: vote.leader_id.term });
         }
     }
 
     /// Reports that a vote was synced. A vote for another node is reported when the reply is sent.
     pub(crate) fn vote_synced(&self, vote: &Vote) {
         if self.is_mine(vote) && !vote.committed {
-            self.emit(|| AuditEvent::Vote {
-                term: vote.leader_id.term,
-                candidate: vote.leader_id.voted_for,
-            });
+            self.emit(|| AuditEvent::Vote { term: vote.leader_id.term, candidate: vote.leader_id.voted_for });
         }
     }
 
     /// Reports that the log ends at `last`: it was truncated and synced, or opened.
     pub(crate) fn log_truncated(&self, last: Option<LogId>) {
-        self.emit(|| AuditEvent::Truncated {
-            from: last.next_index(),
-        });
+        self.emit(|| AuditEvent::Truncated { from: last.next_index() });
     }
 
     /// Reports that these entries were synced.

@@ -11,10 +11,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tezos::message::ConsensusMessage;
-use tezos::{
-    Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash,
-    Signature,
-};
+use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Signature};
 
 pub use key::{Edit, Enrollment, ImportedWatermark};
 pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
@@ -196,10 +193,7 @@ impl OperatorCommand {
             | Self::Disable { key, .. }
             | Self::Enable { key, .. }
             | Self::RaiseWatermark { key, .. } => Some(*key),
-            Self::Format { .. }
-            | Self::ChangeNodes { .. }
-            | Self::BackedUp { .. }
-            | Self::LostCluster { .. } => None,
+            Self::Format { .. } | Self::ChangeNodes { .. } | Self::BackedUp { .. } | Self::LostCluster { .. } => None,
         }
     }
 }
@@ -231,12 +225,9 @@ impl fmt::Display for OperatorCommand {
             Self::Edit { key, .. } => write!(out, "edit {key}"),
             Self::Disable { key, .. } => write!(out, "disable {key}"),
             Self::Enable { key, .. } => write!(out, "enable {key}"),
-            Self::RaiseWatermark {
-                key, chain, level, ..
-            } => write!(
-                out,
-                "raise the watermarks of {key} on {chain} to level {level}"
-            ),
+            Self::RaiseWatermark { key, chain, level, .. } => {
+                write!(out, "raise the watermarks of {key} on {chain} to level {level}")
+            }
             Self::Format { format } => write!(out, "use format {format}"),
             Self::ChangeNodes { join, leave } => {
                 let join: Vec<_> = join.iter().map(|member| &member.address).collect();
@@ -244,16 +235,9 @@ impl fmt::Display for OperatorCommand {
             }
             Self::BackedUp { entry } => write!(out, "remember a backup up to entry {entry}"),
             Self::LostCluster { id, add, .. } => {
-                let nodes: Vec<_> = add
-                    .nodes
-                    .values()
-                    .map(|node| &node.member.address)
-                    .collect();
+                let nodes: Vec<_> = add.nodes.values().map(|node| &node.member.address).collect();
                 let (id, orders) = (hex::encode(id), add.orders.len());
-                write!(
-                    out,
-                    "remember the nodes {nodes:?} and {orders} signed orders to stop the lost cluster {id}"
-                )
+                write!(out, "remember the nodes {nodes:?} and {orders} signed orders to stop the lost cluster {id}")
             }
         }
     }

@@ -20,18 +20,11 @@ pub const EXIT_IO: u8 = 74;
 /// **Invariant:** after a failed fsync or write, nothing is retried or acknowledged. The kernel
 /// drops the unwritten pages and reports success the next time, so only a new process can know what
 /// is on the disk.
-#[expect(
-    clippy::exit,
-    reason = "no acknowledgement may leave after a failed fsync"
-)]
+#[expect(clippy::exit, reason = "no acknowledgement may leave after a failed fsync")]
 pub fn exit_on_io_error(what: &str, path: &Path, error: &dyn std::error::Error) -> ! {
     let path = path.display();
     // Not through `tracing`, which may write after this process has ended.
-    writeln!(
-        io::stderr(),
-        "{what} failed at {path}: {error}; stopping with exit code {EXIT_IO}"
-    )
-    .ok();
+    writeln!(io::stderr(), "{what} failed at {path}: {error}; stopping with exit code {EXIT_IO}").ok();
     std::process::exit(EXIT_IO.into())
 }
 
@@ -63,10 +56,7 @@ pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
 /// # Errors
 /// Returns an error if it cannot be renamed.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this is the function it points to"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "this is the function it points to")]
     fs::rename(from, to).map_err(|error| at(to, error))?;
     sync_dir(parent(to))?;
     match parent(from) == parent(to) {
@@ -143,10 +133,7 @@ pub fn sync_file(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Returns an error if the file cannot be opened or cut.
 pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
-    let file = OpenOptions::new()
-        .write(true)
-        .open(path)
-        .map_err(|error| at(path, error))?;
+    let file = OpenOptions::new().write(true).open(path).map_err(|error| at(path, error))?;
     file.set_len(length).map_err(|error| at(path, error))?;
     sync(&file, path);
     Ok(())
@@ -168,11 +155,7 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Returns an error if that fails.
 pub fn create_dir(path: &Path) -> io::Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .map_err(|error| at(path, error))?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| at(path, error))?;
     sync_chain(path)
 }
 
@@ -182,9 +165,7 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
 /// Returns an error if the path cannot be resolved, or a directory cannot be read.
 pub fn sync_chain(path: &Path) -> io::Result<()> {
     let whole = path.canonicalize().map_err(|error| at(path, error))?;
-    let device = fs::metadata(&whole)
-        .map_err(|error| at(&whole, error))?
-        .dev();
+    let device = fs::metadata(&whole).map_err(|error| at(&whole, error))?.dev();
     for dir in whole.ancestors() {
         let same = fs::metadata(dir).is_ok_and(|metadata| metadata.dev() == device);
         match File::open(dir) {
@@ -210,11 +191,7 @@ pub fn staged(path: &Path) -> PathBuf {
 /// Adds the path to an error of the file system, which has none, and what to do.
 #[must_use]
 pub fn at(path: &Path, error: io::Error) -> io::Error {
-    let text = format!(
-        "{}: {error}; {}",
-        path.display(),
-        advice(parent(path), error.kind())
-    );
+    let text = format!("{}: {error}; {}", path.display(), advice(parent(path), error.kind()));
     io::Error::new(error.kind(), text)
 }
 
@@ -234,14 +211,8 @@ fn advice(dir: &Path, kind: io::ErrorKind) -> String {
     let known = [
         (io::ErrorKind::NotFound, "check that its disk is mounted"),
         (io::ErrorKind::StorageFull, "make room on this disk"),
-        (
-            io::ErrorKind::QuotaExceeded,
-            "make room, or raise the quota",
-        ),
-        (
-            io::ErrorKind::PermissionDenied,
-            "run this as the user who owns it",
-        ),
+        (io::ErrorKind::QuotaExceeded, "make room, or raise the quota"),
+        (io::ErrorKind::PermissionDenied, "run this as the user who owns it"),
     ];
     let found = known.into_iter().find(|(known, _)| *known == kind);
     let advice = found.map_or("check this disk with `dmesg`", |(_, advice)| advice);

@@ -150,32 +150,23 @@ fn check(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
     check_authorized_only(key, request.authorized_only)?;
     let key = key.public_key.clone();
     Ok(match request.message.clone() {
-        SignableMessage::Consensus(consensus) => {
-            PolicyDecision::Consensus(AllowedConsensus { key, consensus })
+        SignableMessage::Consensus(consensus) => PolicyDecision::Consensus(AllowedConsensus { key, consensus }),
+        SignableMessage::Operation(operation) => {
+            PolicyDecision::Other(AllowedOther { key, subject: Subject::Operation(operation) })
         }
-        SignableMessage::Operation(operation) => PolicyDecision::Other(AllowedOther {
-            key,
-            subject: Subject::Operation(operation),
-        }),
     })
 }
 
 fn check_possession(state: &State, request: &ProveRequest) -> Result<PolicyDecision, Refusal> {
-    let ProveRequest {
-        key: hash, bls_pk, ..
-    } = request;
+    let ProveRequest { key: hash, bls_pk, .. } = request;
     let key = state.keys.get(hash).ok_or(Refusal::UnknownKey)?;
     let signed = authentication::possession_authentication_message(hash, bls_pk.as_ref());
-    let possession =
-        ProofOfPossession::new(&key.public_key, bls_pk.clone()).ok_or(Refusal::NotBlsKey)?;
+    let possession = ProofOfPossession::new(&key.public_key, bls_pk.clone()).ok_or(Refusal::NotBlsKey)?;
     if let Requester::Client { authentication } = &request.requester {
         check_authentication(key, &signed, authentication.as_deref())?;
     }
     check_authorized_only(key, request.authorized_only)?;
-    Ok(PolicyDecision::Other(AllowedOther {
-        key: key.public_key.clone(),
-        subject: Subject::Possession(possession),
-    }))
+    Ok(PolicyDecision::Other(AllowedOther { key: key.public_key.clone(), subject: Subject::Possession(possession) }))
 }
 
 /// Checks that the client knows how a tz4 key signs. The signatures of other keys never change.
@@ -204,9 +195,7 @@ fn check_consensus(key: &EnrolledKey, consensus: &ConsensusMessage) -> Result<()
         // A wrong first request would block the key for as long as the chain takes to get to its
         // level. The rules cannot refuse this: they also apply the logs of earlier versions, in
         // which such a key has signed.
-        (Chains::Listed(_), Some(Level::ZERO)) if key.highest(chain).is_none() => {
-            Err(Refusal::NoFirstLevel { chain })
-        }
+        (Chains::Listed(_), Some(Level::ZERO)) if key.highest(chain).is_none() => Err(Refusal::NoFirstLevel { chain }),
         (Chains::Listed(_) | Chains::Any { .. }, Some(_)) => Ok(()),
     }
 }
@@ -222,11 +211,7 @@ fn subject(operation: &Operation) -> PermitSubject {
 
 /// Checks that `authentication` is a signature of `signed` with any authorized key. `signed` covers
 /// the key and the whole request, so the signature is of no use for another request.
-fn check_authentication(
-    key: &EnrolledKey,
-    signed: &[u8],
-    authentication: Option<&str>,
-) -> Result<(), Refusal> {
+fn check_authentication(key: &EnrolledKey, signed: &[u8], authentication: Option<&str>) -> Result<(), Refusal> {
     if key.policy.authorized_keys.is_empty() {
         return Ok(());
     }
@@ -310,10 +295,7 @@ impl Subject {
             Self::Operation(operation) => subject(operation),
             Self::Possession(_) => PermitSubject::Possession,
             // The key only has to be enabled.
-            Self::StopOrder(_) => PermitSubject::Operation {
-                names: BTreeSet::new(),
-                ballots: BTreeSet::new(),
-            },
+            Self::StopOrder(_) => PermitSubject::Operation { names: BTreeSet::new(), ballots: BTreeSet::new() },
         }
     }
 }

@@ -17,8 +17,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub use grant::{
-    BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision,
-    Released, SignatureError, Signed,
+    BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision, Released, SignatureError,
+    Signed,
 };
 pub use propose::{CommitError, Committed};
 
@@ -42,10 +42,7 @@ pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// Returns the clock of this machine.
 #[must_use]
-#[expect(
-    clippy::disallowed_methods,
-    reason = "this clock may refuse a request, but never allow one"
-)]
+#[expect(clippy::disallowed_methods, reason = "this clock may refuse a request, but never allow one")]
 pub fn system_clock() -> Clock {
     Arc::new(|| {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -57,12 +54,7 @@ impl Replica {
     /// Creates a replica. `reader` reads the state machine of `raft`, and `auditor` gets an event
     /// for every signature.
     pub fn new(raft: Raft, reader: StateReader, auditor: Auditor, clock: Clock) -> Self {
-        Self {
-            raft,
-            reader,
-            outstanding: Outstanding::new(auditor),
-            clock,
-        }
+        Self { raft, reader, outstanding: Outstanding::new(auditor), clock }
     }
 
     /// Returns the auditor.
@@ -74,11 +66,7 @@ impl Replica {
     ///
     /// # Errors
     /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
-    pub async fn advance(
-        &self,
-        allowed: AllowedConsensus,
-        deadline: Instant,
-    ) -> Result<GrantDecision, CommitError> {
+    pub async fn advance(&self, allowed: AllowedConsensus, deadline: Instant) -> Result<GrantDecision, CommitError> {
         let ticket = self.ticket();
         let advance = Advance::new(allowed.key(), allowed.consensus());
         let committed = self.commit(Action::Advance(advance), deadline).await?;
@@ -104,18 +92,10 @@ impl Replica {
     ///
     /// # Errors
     /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
-    pub async fn permit(
-        &self,
-        allowed: AllowedOther,
-        deadline: Instant,
-    ) -> Result<PermitDecision, CommitError> {
+    pub async fn permit(&self, allowed: AllowedOther, deadline: Instant) -> Result<PermitDecision, CommitError> {
         let ticket = self.ticket();
         let (key, subject) = (allowed.key().hash(), allowed.subject());
-        let request = PermitRequest {
-            key,
-            digest: subject.digest(),
-            subject: subject.permitted(),
-        };
+        let request = PermitRequest { key, digest: subject.digest(), subject: subject.permitted() };
         let committed = self.commit(Action::Permit(request), deadline).await?;
         grant::decide_other(allowed, ticket, committed)
     }
@@ -125,11 +105,7 @@ impl Replica {
     ///
     /// # Errors
     /// Returns an error if the entry is not known to be committed. Nothing may be released then.
-    pub async fn release(
-        &self,
-        signed: Signed,
-        deadline: Instant,
-    ) -> Result<ReleaseDecision, CommitError> {
+    pub async fn release(&self, signed: Signed, deadline: Instant) -> Result<ReleaseDecision, CommitError> {
         match signed.to_record() {
             None => Ok(ReleaseDecision::Released(signed.released())),
             Some(record) => {
@@ -145,11 +121,7 @@ impl Replica {
     /// # Errors
     /// Returns an error if the entry is not known to be committed. It is safe to repeat the
     /// command.
-    pub async fn propose(
-        &self,
-        command: OperatorCommand,
-        deadline: Instant,
-    ) -> Result<Committed, CommitError> {
+    pub async fn propose(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, CommitError> {
         self.commit(Action::Command(command), deadline).await
     }
 
@@ -178,8 +150,6 @@ impl Replica {
 
 impl fmt::Debug for Replica {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Replica")
-            .field("outstanding", &self.outstanding)
-            .finish_non_exhaustive()
+        out.debug_struct("Replica").field("outstanding", &self.outstanding).finish_non_exhaustive()
     }
 }

@@ -13,9 +13,7 @@ use std::collections::BTreeSet;
 
 use tezos::{ChainId, Curve, Kind, Level, LevelRound};
 
-use crate::command::{
-    Action, Advance, ApplyOutcome, PermitRequest, PermitSubject, Proposal, Record, Refusal,
-};
+use crate::command::{Action, Advance, ApplyOutcome, PermitRequest, PermitSubject, Proposal, Record, Refusal};
 use crate::mutant::{self, Mutant};
 use crate::state::{CHAINS_MAX, Chains, EnrolledKey, HighWatermark, State, WatermarkState};
 
@@ -34,10 +32,9 @@ const CLOCKS_APART_SECONDS: u64 = 10;
 pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
     let at_s = proposal.at_s;
     let outcome = match &proposal.action {
-        _ if proposal.format() > state.format.max(1) => Err(Refusal::FormatNotAgreed {
-            format: proposal.format(),
-            agreed: state.format,
-        }),
+        _ if proposal.format() > state.format.max(1) => {
+            Err(Refusal::FormatNotAgreed { format: proposal.format(), agreed: state.format })
+        }
         Action::Advance(request) => advance(state, request, at_s),
         Action::Record(record) => self::record(state, record),
         Action::Permit(request) => permit(state, request),
@@ -48,39 +45,24 @@ pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
 
 /// Decides whether a consensus message may be signed.
 fn advance(state: &mut State, request: &Advance, at_s: u64) -> Result<ApplyOutcome, Refusal> {
-    let Advance {
-        chain,
-        kind,
-        level_round,
-        digest,
-        ..
-    } = *request;
+    let Advance { chain, kind, level_round, digest, .. } = *request;
     let limit = match state.format {
         0 => limit_one_rise,
         _ => limit_rise,
     };
-    let key = state
-        .keys
-        .get_mut(&request.key)
-        .ok_or(Refusal::UnknownKey)?;
+    let key = state.keys.get_mut(&request.key).ok_or(Refusal::UnknownKey)?;
     let watermark = key.watermarks.get(&(chain, kind));
     // What was signed before may be returned again, also for a disabled key.
-    if let Some(signature) =
-        watermark.and_then(|watermark| watermark.signature_for(level_round, digest))
-    {
+    if let Some(signature) = watermark.and_then(|watermark| watermark.signature_for(level_round, digest)) {
         let signature = signature.clone();
         return Ok(ApplyOutcome::Replayed { digest, signature });
     }
     check_policy(key, request)?;
-    let granted = ApplyOutcome::Granted {
-        digest,
-        signatures: key.policy.signatures,
-    };
+    let granted = ApplyOutcome::Granted { digest, signatures: key.policy.signatures };
     match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
-        Some((Ordering::Less, watermark)) => Err(Refusal::BelowWatermark {
-            requested: level_round,
-            watermark: watermark.level_round,
-        }),
+        Some((Ordering::Less, watermark)) => {
+            Err(Refusal::BelowWatermark { requested: level_round, watermark: watermark.level_round })
+        }
         Some((Ordering::Equal, watermark)) => match &watermark.state {
             WatermarkState::Closed => Err(Refusal::Closed { level_round }),
             WatermarkState::Granted { digest: other, .. }
@@ -93,14 +75,8 @@ fn advance(state: &mut State, request: &Advance, at_s: u64) -> Result<ApplyOutco
         Some((Ordering::Greater, _)) | None => {
             let raised_at_s = limit(key, request, at_s)?;
             limit_chains(key, chain)?;
-            let watermark = HighWatermark {
-                level_round,
-                state: WatermarkState::Granted {
-                    digest,
-                    signature: None,
-                },
-                raised_at_s,
-            };
+            let watermark =
+                HighWatermark { level_round, state: WatermarkState::Granted { digest, signature: None }, raised_at_s };
             key.watermarks.insert((chain, kind), watermark);
             Ok(granted)
         }
@@ -110,17 +86,13 @@ fn advance(state: &mut State, request: &Advance, at_s: u64) -> Result<ApplyOutco
 /// Records a signature. The first one wins, and there is none once the high watermark has risen.
 fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
     let request = &record.advance;
-    let key = state
-        .keys
-        .get_mut(&request.key)
-        .ok_or(Refusal::UnknownKey)?;
+    let key = state.keys.get_mut(&request.key).ok_or(Refusal::UnknownKey)?;
     if !mutant::active(Mutant::RecordNotGated) {
         check_policy(key, request)?;
     }
     check_last(key, request)?;
     let watermark = key.watermarks.get_mut(&(request.chain, request.kind));
-    let Some(WatermarkState::Granted { digest, signature }) = watermark.map(|it| &mut it.state)
-    else {
+    let Some(WatermarkState::Granted { digest, signature }) = watermark.map(|it| &mut it.state) else {
         let level_round = request.level_round;
         return Err(Refusal::NeverGranted { level_round });
     };
@@ -128,10 +100,7 @@ fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
         *signature = None;
     }
     let first = signature.get_or_insert_with(|| record.signature.clone());
-    Ok(ApplyOutcome::Recorded {
-        digest: *digest,
-        signature: first.clone(),
-    })
+    Ok(ApplyOutcome::Recorded { digest: *digest, signature: first.clone() })
 }
 
 /// Checks that a key may still sign a message that was granted.
@@ -146,10 +115,9 @@ fn check_last(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
     let level_round = request.level_round;
     let watermark = key.watermarks.get(&(request.chain, request.kind));
     match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
-        Some((Ordering::Less, watermark)) => Err(Refusal::Overtaken {
-            requested: level_round,
-            watermark: watermark.level_round,
-        }),
+        Some((Ordering::Less, watermark)) => {
+            Err(Refusal::Overtaken { requested: level_round, watermark: watermark.level_round })
+        }
         Some((Ordering::Greater, _)) | None => Err(Refusal::NeverGranted { level_round }),
         Some((Ordering::Equal, watermark)) => match watermark.state {
             WatermarkState::Closed => Err(Refusal::Closed { level_round }),
@@ -164,9 +132,7 @@ fn permit(state: &State, request: &PermitRequest) -> Result<ApplyOutcome, Refusa
     let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
     check_enabled(key)?;
     check_subject(key, &request.subject)?;
-    Ok(ApplyOutcome::Permitted {
-        digest: request.digest,
-    })
+    Ok(ApplyOutcome::Permitted { digest: request.digest })
 }
 
 pub(crate) fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
@@ -194,10 +160,7 @@ fn check_policy(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
         return Err(Refusal::KindNotAllowed { kind });
     }
     if requested.level < first_level && !mutant::active(Mutant::FirstLevelIgnored) {
-        return Err(Refusal::BelowFirstLevel {
-            requested,
-            first_level,
-        });
+        return Err(Refusal::BelowFirstLevel { requested, first_level });
     }
     Ok(())
 }
@@ -256,11 +219,7 @@ fn check_rise(request: &Advance, level: Level, limit: u64) -> Result<u64, Refusa
     let rise = u64::from(requested.level.get().saturating_sub(level.get()));
     match rise <= limit {
         true => Ok(rise),
-        false => Err(Refusal::TooFarAhead {
-            requested,
-            watermark: level,
-            limit,
-        }),
+        false => Err(Refusal::TooFarAhead { requested, watermark: level, limit }),
     }
 }
 
@@ -289,31 +248,17 @@ fn limit_chains(key: &EnrolledKey, chain: ChainId) -> Result<(), Refusal> {
         return Ok(());
     }
     let chains: BTreeSet<ChainId> = key.watermarks.keys().map(|(chain, _)| *chain).collect();
-    if chains.len() < CHAINS_MAX {
-        Ok(())
-    } else {
-        Err(Refusal::TooManyChains { limit: CHAINS_MAX })
-    }
+    if chains.len() < CHAINS_MAX { Ok(()) } else { Err(Refusal::TooManyChains { limit: CHAINS_MAX }) }
 }
 
 /// Closes everything up to and including `level_round`, unless the high watermark is above it.
-fn close_up_to(
-    key: &mut EnrolledKey,
-    chain: ChainId,
-    kind: Kind,
-    level_round: LevelRound,
-    at_s: u64,
-) {
+fn close_up_to(key: &mut EnrolledKey, chain: ChainId, kind: Kind, level_round: LevelRound, at_s: u64) {
     let is_closed = key.watermarks.get(&(chain, kind)).is_some_and(|watermark| {
         watermark.level_round > level_round
             || (watermark.level_round == level_round && watermark.state == WatermarkState::Closed)
     });
     if !is_closed {
-        let closed = HighWatermark {
-            level_round,
-            state: WatermarkState::Closed,
-            raised_at_s: at_s,
-        };
+        let closed = HighWatermark { level_round, state: WatermarkState::Closed, raised_at_s: at_s };
         key.watermarks.insert((chain, kind), closed);
     }
 }

@@ -32,10 +32,7 @@ impl SnapshotFile {
         if path.exists() {
             disk::sync_file(&path)?;
         }
-        Ok(Self {
-            path,
-            published: Mutex::new(published),
-        })
+        Ok(Self { path, published: Mutex::new(published) })
     }
 
     /// Replaces the snapshot and syncs it, unless the published one is newer. A failed fsync ends

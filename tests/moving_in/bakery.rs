@@ -59,17 +59,11 @@ impl Bakery {
         machine.write("octez.py", include_str!("octez.py"));
         machine.write("shell", SHELL);
         let haproxy = include_str!("../../deploy/haproxy.cfg").replace("10.0.0.1", "127.0.0.2");
-        machine.write(
-            "etc/haproxy/haproxy.cfg",
-            &haproxy.replace("10.0.0.", "127.0.1."),
-        );
+        machine.write("etc/haproxy/haproxy.cfg", &haproxy.replace("10.0.0.", "127.0.1."));
         for (unit, setting) in [
             ("quorate", "ReadWritePaths=/volumes"),
             // Without a login, nothing else sets this.
-            (
-                "user@",
-                "PAMName=\nEnvironment=XDG_RUNTIME_DIR=/run/user/%i",
-            ),
+            ("user@", "PAMName=\nEnvironment=XDG_RUNTIME_DIR=/run/user/%i"),
         ] {
             let file = format!("etc/systemd/system/{unit}.service.d/test.conf");
             machine.write(&file, &format!("[Service]\n{setting}\n"));
@@ -92,17 +86,11 @@ impl Bakery {
     pub(super) fn wallet(&self, dir: &str, keys: &[(&str, &SecretKey, String)]) {
         let entries = keys.iter().map(|(name, key, value)| {
             let hash = key.public_key().hash();
-            (
-                json!({ "name": name, "value": value }),
-                json!({ "name": name, "value": hash }),
-            )
+            (json!({ "name": name, "value": value }), json!({ "name": name, "value": hash }))
         });
         let (secrets, hashes): (Vec<_>, Vec<_>) = entries.unzip();
         for (file, entries) in [("secret_keys", secrets), ("public_key_hashs", hashes)] {
-            self.0.write(
-                &format!("{dir}/{file}"),
-                &format!("{:#}", Value::from(entries)),
-            );
+            self.0.write(&format!("{dir}/{file}"), &format!("{:#}", Value::from(entries)));
         }
     }
 
@@ -111,20 +99,14 @@ impl Bakery {
         self.0.boot("basic.target").await;
         self.0.run(INSTALL);
         let member = self.0.run("quorate init");
-        self.0.run(&format!(
-            "echo {keys} >/chain/keys; systemctl start quorate octez-node octez-baker"
-        ));
-        self.0
-            .quorate(&format!("cluster bootstrap --single {member}"))
-            .await;
+        self.0.run(&format!("echo {keys} >/chain/keys; systemctl start quorate octez-node octez-baker"));
+        self.0.quorate(&format!("cluster bootstrap --single {member}")).await;
         self.0.quorate("key check").await;
     }
 
     /// Starts the load balancer, and waits until it has found the node.
     pub(super) fn start_haproxy(&self) {
-        self.paste(
-            "systemctl restart haproxy && curl -fsS --retry 5 127.0.0.1:6732/authorized_keys",
-        );
+        self.paste("systemctl restart haproxy && curl -fsS --retry 5 127.0.0.1:6732/authorized_keys");
     }
 
     /// Lets the baker attest so many levels later. Returns the level, and who has signed.

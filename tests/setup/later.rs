@@ -8,10 +8,7 @@ use super::{BAKER, BOTH, ENROLL, INVITE, SECRET};
 #[test]
 fn the_same_line_replaces_a_node() {
     let site = Site::of_three();
-    site.run(1, "invite").ends(
-        1,
-        "quorate: all nodes answer. To replace one anyway, run: quorate invite NAME",
-    );
+    site.run(1, "invite").ends(1, "quorate: all nodes answer. To replace one anyway, run: quorate invite NAME");
     site.kill(3);
     site.until(1, "cluster status", "does not respond");
     let invite = site.run(1, "invite").play(
@@ -20,12 +17,9 @@ fn the_same_line_replaces_a_node() {
             quorate join 10.0.0.1 *
         Waiting for it.",
     );
-    site.run(2, &invite.line())
-        .ends(0, "This machine is n2 already. Nothing was changed.");
-    site.run(4, &invite.line()).ends(
-        0,
-        "This machine is n4 at 10.0.0.4, and n1 knows it. Now answer the question on n1.",
-    );
+    site.run(2, &invite.line()).ends(0, "This machine is n2 already. Nothing was changed.");
+    site.run(4, &invite.line())
+        .ends(0, "This machine is n4 at 10.0.0.4, and n1 knows it. Now answer the question on n1.");
     let replaced = "
           n4 at 10.0.0.4 is here
         It gets your secret key, and replaces n3 for good. Is it yours? (yes/no): «yes»
@@ -40,11 +34,7 @@ fn the_same_line_replaces_a_node() {
     site.script(3, SCRIPT).unwrap_err();
     assert!(!site.path(3, "data/old-node-1").exists());
     site.sh(3, "rm -r data").unwrap();
-    assert!(
-        site.script(3, SCRIPT)
-            .unwrap_err()
-            .contains("its data is missing")
-    );
+    assert!(site.script(3, SCRIPT).unwrap_err().contains("its data is missing"));
 
     // The same machine again, invited by another node.
     site.kill(1);
@@ -59,20 +49,19 @@ fn the_same_line_replaces_a_node() {
 #[test]
 fn a_member_leaves_its_cluster_only_through_that_cluster() {
     let site = Site::of_three();
-    let line = site
-        .script(4, "setup --no-key --octez-node 10.0.0.10 --yes")
-        .unwrap()
-        .replace("quorate ", "");
+    let line = site.script(4, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap().replace("quorate ", "");
     let needed = "
         quorate: this machine is n2 of a cluster that needs it. Nothing was changed.
         To move it to another one, run on n1 first: quorate cluster remove n2 n3";
     site.run(2, &line).ends(1, needed);
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
     site.until(2, "check", "This node cannot start: ");
-    site.run(2, &line)
-        .ends(0, "The old node of this machine can never return. ...");
+    site.run(2, &line).ends(0, "The old node of this machine can never return. ...");
     site.kill(1);
-    site.run(1, &line).ends(1, "This machine has a node of another cluster. ... (yes/no): «no» quorate: the old node stays as it is.");
+    site.run(1, &line).ends(
+        1,
+        "This machine has a node of another cluster. ... (yes/no): «no» quorate: the old node stays as it is.",
+    );
 }
 
 #[test]
@@ -80,39 +69,21 @@ fn a_node_that_works_is_not_given_up_by_mistake() {
     let site = Site::of_three();
     let line = site.script(1, "invite n2 --yes").unwrap();
     let line = line.replace("quorate ", "");
-    site.run(2, &line).ends(
-        1,
-        "n2 runs here, and works. ... (yes/no): «no» quorate: the node stays as it is.",
-    );
-    site.chain(
-        "$OTHER/consensus_key",
-        &json!({ "active": { "pkh": "$OTHER" } }),
-    );
+    site.run(2, &line).ends(1, "n2 runs here, and works. ... (yes/no): «no» quorate: the node stays as it is.");
+    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
     let refused = |words: &str, expected: &str| {
         let said = site.script(2, words).unwrap_err();
         assert!(said.contains(expected), "{said}");
     };
     refused("setup --baker $OTHER --yes", "quorate key add --baker");
-    refused(
-        "setup --baker tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU --yes",
-        "There is no baker",
-    );
-    refused(
-        "setup --address 10.0.0.2 --name n3 --yes",
-        "another node is called n3",
-    );
+    refused("setup --baker tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU --yes", "There is no baker");
+    refused("setup --address 10.0.0.2 --name n3 --yes", "another node is called n3");
     refused("setup --octez-node $SECRET", "this is a secret key");
 
     site.kill(3);
     site.until(2, "cluster status", "0 of 3 nodes may fail");
-    refused(
-        &format!("{} --yes", line.trim()),
-        "no node of its cluster may fail now",
-    );
-    refused(
-        "setup --address 10.0.0.2 --name berlin",
-        "No node may fail now",
-    );
+    refused(&format!("{} --yes", line.trim()), "no node of its cluster may fail now");
+    refused("setup --address 10.0.0.2 --name berlin", "No node may fail now");
     assert!(site.signs(2, 8_012_371));
 }
 
@@ -127,15 +98,9 @@ fn the_last_machine_or_its_backup_continues() {
         n2 (10.0.0.2) and n3 (10.0.0.3) do not answer, so this machine signs nothing.
         They may still sign, if only the network is down. Look at them first.
         If they can come back, start them. Nothing is lost, and this machine continues.";
-    assert!(
-        site.script(1, SCRIPT)
-            .unwrap_err()
-            .contains("only a person")
-    );
+    assert!(site.script(1, SCRIPT).unwrap_err().contains("only a person"));
     site.attested(true);
-    site.run(1, "setup")
-        .play(silent)
-        .ends(1, "quorate: nothing was changed. Another signer ...");
+    site.run(1, "setup").play(silent).ends(1, "quorate: nothing was changed. Another signer ...");
     site.attested(false);
     let lost = "
         Are the others lost for good? This machine can then sign alone. (yes/no): «yes»
@@ -145,13 +110,9 @@ fn the_last_machine_or_its_backup_continues() {
     let setup = site.run(1, "setup").play(silent).play(lost).play(INVITE);
     assert!(!site.signs(1, 8_012_372));
     for machine in [2, 3] {
-        site.run(machine, &setup.line())
-            .ends(0, "... aside? (yes/no): «yes» The old node ...");
+        site.run(machine, &setup.line()).ends(0, "... aside? (yes/no): «yes» The old node ...");
     }
-    setup.play(BOTH).ends(
-        0,
-        "«yes» All three machines are ready, and sign from level 8012472. 1 of 3 ...",
-    );
+    setup.play(BOTH).ends(0, "«yes» All three machines are ready, and sign from level 8012472. 1 of 3 ...");
 
     (1..=3).for_each(|machine| site.kill(machine));
     let setup = site
@@ -159,7 +120,9 @@ fn the_last_machine_or_its_backup_continues() {
         .play("... 10.0.0.4.")
         .play(BAKER)
         .play(SECRET);
-    setup.play("If one of the old nodes ... (yes/no): «yes» This machine signs from level * in about * minutes.").play(INVITE);
+    setup
+        .play("If one of the old nodes ... (yes/no): «yes» This machine signs from level * in about * minutes.")
+        .play(INVITE);
     assert!(!site.signs(4, 8_012_372));
     site.until(4, "check", "quorate cluster forget 10.0.0.1:7101");
 }
@@ -167,10 +130,7 @@ fn the_last_machine_or_its_backup_continues() {
 #[test]
 fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let site = Site::of_three();
-    let for_n3 = site
-        .script(1, "invite n3 --yes")
-        .unwrap()
-        .replace("quorate ", "");
+    let for_n3 = site.script(1, "invite n3 --yes").unwrap().replace("quorate ", "");
     let refused = site.script(2, &format!("{} --address 10.0.0.8 --yes", for_n3.trim()));
     assert!(refused.is_ok() && site.signs(2, 8_012_371));
     site.kill(2);
@@ -185,13 +145,9 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     assert!(site.signs(7, 8_012_371));
     site.until(3, "cluster status", "10.0.0.7:7101");
 
-    site.chain(
-        "$OTHER/consensus_key",
-        &json!({ "active": { "pkh": "$OTHER" } }),
-    );
-    let add = site
-        .run(3, "key add")
-        .play("Address of your baker (tz...) [$BAKER]: «$OTHER» It signs with this key itself.");
+    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
+    let add =
+        site.run(3, "key add").play("Address of your baker (tz...) [$BAKER]: «$OTHER» It signs with this key itself.");
     let add = add
         .play(&SECRET.replace("$SECRET", "$OTHER_SECRET"))
         .play("Only $CLIENT_HASH may ask for signatures.")
@@ -201,15 +157,9 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         1,
         "«no» Now, as the user of your baker, ... --force quorate: nothing was sent. `quorate key send` asks again.",
     );
-    assert!(
-        site.script(1, "key send --yes")
-            .unwrap_err()
-            .contains("this node lacks a key")
-    );
+    assert!(site.script(1, "key send --yes").unwrap_err().contains("this node lacks a key"));
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
-    site.run(3, "key send")
-        .play(question)
-        .ends(0, "«yes» 1 of 3 nodes may fail now");
+    site.run(3, "key send").play(question).ends(0, "«yes» 1 of 3 nodes may fail now");
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [2, 2]);
 }
 
@@ -217,10 +167,14 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
 fn check_names_the_most_expensive_problem_first_r24() {
     let site = Site::of_three();
     let ask_if_ready = |nodes: &str| {
-        site.sh(1, &format!("curl --noproxy '*' --interface 10.0.0.10 'http://10.0.0.{nodes}:7201/readyz?[1-10]'")).unwrap()
+        site.sh(1, &format!("curl --noproxy '*' --interface 10.0.0.10 'http://10.0.0.{nodes}:7201/readyz?[1-10]'"))
+            .unwrap()
     };
     site.attested(true);
-    site.run(2, "doctor").ends(1, "... 1. You can get slashed: another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...");
+    site.run(2, "doctor").ends(
+        1,
+        "... 1. You can get slashed: another signer has attested level 8012340 with $BAKER. ... disable $BAKER 2. ...",
+    );
     assert!(site.signs(1, 8_012_371));
     ask_if_ready("1");
     let problems = "
@@ -234,31 +188,19 @@ fn check_names_the_most_expensive_problem_first_r24() {
     site.until(1, "check", "does not know n2 and n3");
     site.run(1, "check").ends(1, problems);
     ask_if_ready("[1-3]");
-    site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes")
-        .unwrap();
+    site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes").unwrap();
     // On a busy machine, one slow write is a warning until the next one.
     let is_fine = |level| site.signs(1, level) && site.script(1, "check").is_ok();
-    assert!(
-        (8_012_372..8_012_430).any(is_fine),
-        "{:?}",
-        site.script(1, "check")
-    );
+    assert!((8_012_372..8_012_430).any(is_fine), "{:?}", site.script(1, "check"));
 
     site.chain(
         "$BAKER/consensus_key",
         &json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] }),
     );
-    site.until(
-        1,
-        "check",
-        "From cycle 9 on, your baker needs $OTHER, which is not enrolled",
-    );
+    site.until(1, "check", "From cycle 9 on, your baker needs $OTHER, which is not enrolled");
     site.kill(3);
     site.write(3, "password", "another one");
-    site.run(3, "check").ends(
-        1,
-        "1. This node is off: ... 2. After a restart, this node cannot sign: ...",
-    );
+    site.run(3, "check").ends(1, "1. This node is off: ... 2. After a restart, this node cannot sign: ...");
     site.until(1, "check", "n3 (10.0.0.3) does not answer");
     check_on_the_bakers_machine(&site);
 }
@@ -267,34 +209,17 @@ fn check_on_the_bakers_machine(site: &Site) {
     site.script(5, "check http://10.0.0.1:6732/$BAKER").unwrap();
     site.until(5, "check http://10.0.0.1:6732/$OTHER", "not enrolled");
     site.until(5, "check 10.0.0.3:6732", "nothing answers");
-    site.write(
-        5,
-        ".tezos-client/public_key_hashs",
-        r#"[{ "name": "b", "value": "$BAKER" }]"#,
-    );
-    site.write(
-        5,
-        ".tezos-client/secret_keys",
-        r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#,
-    );
+    site.write(5, ".tezos-client/public_key_hashs", r#"[{ "name": "b", "value": "$BAKER" }]"#);
+    site.write(5, ".tezos-client/secret_keys", r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#);
     site.until(5, "check 10.0.0.1:6732", "signs with $BAKER in another way");
 
     let remote = r#"{ "name": "b", "value": "http://10.0.0.1:6732/$BAKER" }"#;
     site.write(5, ".tezos-client/secret_keys", &format!("[{remote}]"));
-    site.until(
-        5,
-        "check 10.0.0.1:6732",
-        "has none of the keys that may ask",
-    );
-    let hashes =
-        r#"[{ "name": "b", "value": "$BAKER" }, { "name": "r", "value": "$CLIENT_HASH" }]"#;
+    site.until(5, "check 10.0.0.1:6732", "has none of the keys that may ask");
+    let hashes = r#"[{ "name": "b", "value": "$BAKER" }, { "name": "r", "value": "$CLIENT_HASH" }]"#;
     site.write(5, ".tezos-client/public_key_hashs", hashes);
     let requests = r#"{ "name": "r", "value": "unencrypted:$CLIENT_SECRET" }"#;
-    site.write(
-        5,
-        ".tezos-client/secret_keys",
-        &format!("[{remote}, {requests}]"),
-    );
+    site.write(5, ".tezos-client/secret_keys", &format!("[{remote}, {requests}]"));
     site.script(5, "check 10.0.0.1:6732").unwrap();
 }
 
@@ -302,34 +227,19 @@ fn check_on_the_bakers_machine(site: &Site) {
 fn a_new_node_gets_the_times_of_the_others() {
     let site = Site::new();
     site.script(1, SCRIPT).unwrap();
-    site.sh(1, "printf '[times]\\ndeadline_ms = 4000\\n' >>node.toml")
-        .unwrap();
+    site.sh(1, "printf '[times]\\ndeadline_ms = 4000\\n' >>node.toml").unwrap();
     site.kill(1);
     let line = site.script(1, SCRIPT).unwrap().replace("quorate ", "");
     for machine in [2, 3] {
         site.script(machine, &line).unwrap();
     }
-    let served = site
-        .sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg")
-        .unwrap();
+    let served = site.sh(3, "curl --noproxy '*' -fs http://10.0.0.3:7201/haproxy.cfg").unwrap();
     assert!(served.contains("timeout server 4500ms"), "{served}");
-    assert!(
-        served.find("server n3") < served.find("server n1"),
-        "{served}"
-    );
-    assert!(
-        !site
-            .script(1, "cluster status")
-            .unwrap()
-            .contains("[times]")
-    );
+    assert!(served.find("server n3") < served.find("server n1"), "{served}");
+    assert!(!site.script(1, "cluster status").unwrap().contains("[times]"));
 
     site.sh(3, "sed -i s/4000/3000/ node.toml").unwrap();
     site.kill(3);
     site.script(3, "setup --yes").ok();
-    site.until(
-        1,
-        "cluster status",
-        "[times] in node.toml differs between this node and node 3",
-    );
+    site.until(1, "cluster status", "[times] in node.toml differs between this node and node 3");
 }

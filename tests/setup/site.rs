@@ -26,19 +26,14 @@ use crate::world::{PATIENCE, directory, level_round, quorate, quoted};
 
 /// Two accounts of octez's sandbox.
 const NAMES: [(&str, &str); 4] = [
-    (
-        "$SECRET",
-        "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh",
-    ),
+    ("$SECRET", "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh"),
     ("$BAKER", "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx"),
-    (
-        "$OTHER_SECRET",
-        "edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo",
-    ),
+    ("$OTHER_SECRET", "edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo"),
     ("$OTHER", "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN"),
 ];
 
-pub(super) const SCRIPT: &str = "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
+pub(super) const SCRIPT: &str =
+    "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
 
 /// The answers of the octez-node, by the end of their path.
 type Chain = Arc<Mutex<BTreeMap<String, String>>>;
@@ -54,14 +49,10 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new() -> Self {
         let [_, _] = ["script", "curl"].map(test_kit::need);
-        let free = std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes())
-            .take(100)
-            .find_map(|[a, b, ..]| {
+        let free =
+            std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes()).take(100).find_map(|[a, b, ..]| {
                 let network = format!("127.{}.{b}.", a | 128);
-                Some((
-                    TcpListener::bind(format!("{network}10:8732")).ok()?,
-                    network,
-                ))
+                Some((TcpListener::bind(format!("{network}10:8732")).ok()?, network))
             });
         let ((listener, network), dir, chain) = (free.unwrap(), directory(), Chain::default());
         let answers = Arc::clone(&chain);
@@ -75,20 +66,9 @@ impl Site {
             ("10.0.0.", network),
             ("$DIR", dir.path().display().to_string()),
         ]);
-        let site = Self {
-            dir,
-            names,
-            chain,
-            client,
-        };
-        site.chain(
-            "is_bootstrapped",
-            &json!({ "bootstrapped": true, "sync_state": "synced" }),
-        );
-        site.chain(
-            "$BAKER/consensus_key",
-            &json!({ "active": { "pkh": "$BAKER" } }),
-        );
+        let site = Self { dir, names, chain, client };
+        site.chain("is_bootstrapped", &json!({ "bootstrapped": true, "sync_state": "synced" }));
+        site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": "$BAKER" } }));
         site.chain("pending_operations", &json!({}));
         site.attested(false);
         for machine in 1..=5 {
@@ -104,8 +84,7 @@ impl Site {
         let line = site.script(1, SCRIPT).unwrap();
         assert_eq!(line.split_whitespace().count(), 4, "{line}");
         for machine in [2, 3] {
-            site.script(machine, line.strip_prefix("quorate ").unwrap())
-                .unwrap();
+            site.script(machine, line.strip_prefix("quorate ").unwrap()).unwrap();
         }
         site
     }
@@ -115,19 +94,16 @@ impl Site {
     }
 
     pub(super) fn chain(&self, path: &str, answer: &Value) {
-        self.chain
-            .lock()
-            .insert(self.real(path), self.real(&answer.to_string()));
+        self.chain.lock().insert(self.real(path), self.real(&answer.to_string()));
     }
 
     /// Sets whether the blocks have an attestation of the baker.
     pub(super) fn attested(&self, attested: bool) {
-        let key = if attested {
-            "$BAKER"
-        } else {
-            "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU"
-        };
-        self.chain("operations/0", &json!([{ "contents": [{ "kind": "attestation", "metadata": { "consensus_key": key } }] }]));
+        let key = if attested { "$BAKER" } else { "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU" };
+        self.chain(
+            "operations/0",
+            &json!([{ "contents": [{ "kind": "attestation", "metadata": { "consensus_key": key } }] }]),
+        );
     }
 
     pub(super) fn path(&self, machine: u8, name: &str) -> PathBuf {
@@ -141,9 +117,7 @@ impl Site {
     }
 
     pub(super) fn key_files(&self, machine: u8) -> usize {
-        fs::read_dir(self.path(machine, "data/keys"))
-            .unwrap()
-            .count()
+        fs::read_dir(self.path(machine, "data/keys")).unwrap().count()
     }
 
     fn shell(&self, machine: u8) -> Command {
@@ -159,23 +133,13 @@ impl Site {
 
     /// All these machines have one host name and the same addresses. `make test-install` has real ones.
     fn line(machine: u8, words: &str) -> String {
-        let needs_place = (words.starts_with("setup") || words.starts_with("join"))
-            && !words.contains("--address");
+        let needs_place = (words.starts_with("setup") || words.starts_with("join")) && !words.contains("--address");
         let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
-        format!(
-            "{} --config node.toml {} {}",
-            quorate(),
-            words.trim(),
-            place.unwrap_or_default()
-        )
+        format!("{} --config node.toml {} {}", quorate(), words.trim(), place.unwrap_or_default())
     }
 
     pub(super) fn run(&self, machine: u8, words: &str) -> Terminal {
-        Terminal::open(
-            self.shell(machine),
-            &Self::line(machine, words),
-            self.names.clone(),
-        )
+        Terminal::open(self.shell(machine), &Self::line(machine, words), self.names.clone())
     }
 
     /// Runs a command of Quorate without a terminal.
@@ -207,11 +171,7 @@ impl Site {
 
     /// Returns whether a node signs an attestation of the baker, or refuses it.
     pub(super) fn signs(&self, address: u8, level: u32) -> bool {
-        self.signs_with(
-            SecretKey::parse(NAMES[0].1).unwrap().public_key(),
-            address,
-            level,
-        )
+        self.signs_with(SecretKey::parse(NAMES[0].1).unwrap().public_key(), address, level)
     }
 
     pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
@@ -230,18 +190,9 @@ impl Site {
 
     /// Returns the status of the response to a request for the baker's key that nobody has signed.
     pub(super) fn unsigned_status(&self, level: u32) -> String {
-        let message = consensus(
-            Curve::Ed25519,
-            Kind::Attestation,
-            ChainId::MAINNET,
-            level_round(level, 0),
-            0,
-        );
+        let message = consensus(Curve::Ed25519, Kind::Attestation, ChainId::MAINNET, level_round(level, 0), 0);
         let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
-        let request = format!(
-            "--json '{}' http://10.0.0.1:6732/keys/$BAKER",
-            quoted(&message)
-        );
+        let request = format!("--json '{}' http://10.0.0.1:6732/keys/$BAKER", quoted(&message));
         self.sh(1, &format!("{curl} {request}")).unwrap()
     }
 
@@ -260,23 +211,15 @@ impl Drop for Site {
 
 fn serve(listener: &TcpListener, chain: &Chain) {
     for mut client in listener.incoming().flatten() {
-        let request: String = BufReader::new(&client)
-            .lines()
-            .map_while(Result::ok)
-            .take_while(|line| !line.is_empty())
-            .collect();
+        let request: String =
+            BufReader::new(&client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
         let now = chrono::DateTime::from_timestamp(system_clock()().as_secs().cast_signed(), 0);
         let mut chain = chain.lock().clone();
         chain.insert(
             "header".to_owned(),
-            json!({ "chain_id": ChainId::MAINNET, "level": 8_012_341, "timestamp": now })
-                .to_string(),
+            json!({ "chain_id": ChainId::MAINNET, "level": 8_012_341, "timestamp": now }).to_string(),
         );
-        let is_asked = |path: &str| {
-            [' ', '?']
-                .iter()
-                .any(|end| request.contains(&format!("/{path}{end}")))
-        };
+        let is_asked = |path: &str| [' ', '?'].iter().any(|end| request.contains(&format!("/{path}{end}")));
         let answer = chain.iter().find(|(path, _)| is_asked(path));
         let (status, body) = answer.map_or((500, "[]"), |(_, body)| (200, body));
         write!(client, "HTTP/1.0 {status} \r\n\r\n{body}").ok();

@@ -32,9 +32,7 @@ async fn a_node_with_another_baker_does_not_count_as_a_spare() {
 #[tokio::test]
 async fn old_shares_of_a_disabled_key_are_not_forgotten() {
     let (world, old) = enrolled().await;
-    world
-        .quorate(1, &["key", "disable", old.hash(), "--yes"])
-        .await;
+    world.quorate(1, &["key", "disable", old.hash(), "--yes"]).await;
     let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
     let check = ["key", "check"];
     new.import(&world, &[1, 2]).await;
@@ -49,8 +47,7 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
     let (whole, safe) = (old.whole(&lost), directory());
     let dir = safe.path().join("backup");
     signs(&mut lost, &whole).await;
-    lost.quorate(2, &["watermarks", "export", "--out", text(&dir)])
-        .await;
+    lost.quorate(2, &["watermarks", "export", "--out", text(&dir)]).await;
     let backup = fs::read_dir(dir).unwrap().next().unwrap().unwrap().path();
     let (key, out) = (old.dir.join("whole.key"), safe.path().join("new"));
     let new = Split::run(&lost, text(&out), &["--key", text(&key)]).await;
@@ -58,29 +55,13 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
 
     let world = start(&[]).await;
     let (began, said) = world.said(1, &["setup", "--backup", text(&backup)]).await;
-    assert!(
-        !began && said.contains("Keep the whole key offline"),
-        "{said}"
-    );
+    assert!(!began && said.contains("Keep the whole key offline"), "{said}");
     new.import(&world, &[1, 2, 3]).await;
     let first = format!("--first-level={CHAIN}=5000");
-    let recover = [
-        "cluster",
-        "recover",
-        "--yes",
-        &first,
-        "--watermarks",
-        text(&backup),
-    ];
+    let recover = ["cluster", "recover", "--yes", &first, "--watermarks", text(&backup)];
     world.quorate(1, &recover).await;
     let key = whole.public_key();
     let [below, first] = [4_999, 5_000].map(|level| attestation(key, level_round(level, 0), 0));
-    assert!(matches!(
-        ask(&world, key, &below).await,
-        Outcome::Refused(..)
-    ));
-    assert_eq!(
-        ask(&world, key, &first).await.signature(),
-        whole.sign(&first)
-    );
+    assert!(matches!(ask(&world, key, &below).await, Outcome::Refused(..)));
+    assert_eq!(ask(&world, key, &first).await.signature(), whole.sign(&first));
 }

@@ -18,12 +18,8 @@ pub(super) const LOOK: &str = "pending_operations";
 /// Plans a cluster without keys that looks at the chain each `interval_ms`.
 pub(super) fn watching(chain: &Chain, interval_ms: u64, more: &str) -> Plan {
     let head = chain.head();
-    let settings =
-        format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
-    Plan {
-        settings: settings.leak(),
-        ..plan(&[])
-    }
+    let settings = format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
+    Plan { settings: settings.leak(), ..plan(&[]) }
 }
 
 /// Gives a stopped node these keys.
@@ -59,13 +55,7 @@ impl Bakery {
         let world = World::create(plan, |node| store(node, &secrets)).await;
         let [secret] = secrets;
         let key = secret.public_key().clone();
-        Self {
-            hash: key.hash().to_string(),
-            world,
-            chain,
-            secret,
-            key,
-        }
+        Self { hash: key.hash().to_string(), world, chain, secret, key }
     }
 
     /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.

@@ -64,14 +64,9 @@ pub(super) struct Chain {
 impl Chain {
     pub(super) async fn at(level: u32) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let facts = Facts {
-            level,
-            ..Facts::default()
-        };
-        let chain = Self {
-            url: format!("http://{}", listener.local_addr().unwrap()),
-            facts: Arc::new(Mutex::new(facts)),
-        };
+        let facts = Facts { level, ..Facts::default() };
+        let chain =
+            Self { url: format!("http://{}", listener.local_addr().unwrap()), facts: Arc::new(Mutex::new(facts)) };
         let routes = Router::new().fallback(respond).with_state(chain.clone());
         tokio::spawn(async move { axum::serve(listener, routes).await });
         chain
@@ -122,9 +117,7 @@ impl Chain {
         let wanted = self.requests(end) + more;
         let look = || async {
             let now = self.requests(end);
-            (now >= wanted)
-                .then_some(())
-                .ok_or_else(|| format!("{now} of {wanted}"))
+            (now >= wanted).then_some(()).ok_or_else(|| format!("{now} of {wanted}"))
         };
         wait_for(end, PATIENCE, look).await.unwrap();
     }
@@ -184,18 +177,12 @@ impl Facts {
                 vec![json!({ "misbehaviour": { "kind": "block" } }); self.denunciations].into()
             }
             (_, [.., "baking_rights"]) => match &self.rights {
-                Some(levels) => levels
-                    .iter()
-                    .map(|level| json!({ "level": level }))
-                    .collect(),
+                Some(levels) => levels.iter().map(|level| json!({ "level": level })).collect(),
                 None => return (401, String::new()),
             },
             (_, [.., level, "metadata"]) => {
                 let is_made = self.made.contains(&level.parse().unwrap());
-                let key = self
-                    .baker
-                    .filter(|_| is_made)
-                    .map(|(_, key)| key.to_string());
+                let key = self.baker.filter(|_| is_made).map(|(_, key)| key.to_string());
                 let key = key.unwrap_or_else(|| "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned());
                 json!({ "baker_consensus_key": key, "balance_updates": "0".repeat(3000) })
             }

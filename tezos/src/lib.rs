@@ -24,8 +24,8 @@ pub use curve::Curve;
 pub use error::ParseError;
 pub use hash::Digest;
 pub use key::{
-    DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, RandomnessError, SecretKey,
-    Sharing, SharingError, Verified, VerifyError,
+    DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, RandomnessError, SecretKey, Sharing, SharingError,
+    Verified, VerifyError,
 };
 pub use level_round::{Level, LevelRound, Round};
 pub use message::{Ballot, Kind, OperationName};

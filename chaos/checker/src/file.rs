@@ -27,9 +27,7 @@ pub enum ReadError {
         source: io::Error,
     },
     /// A line is not an event.
-    #[error(
-        "line {line} of the history is not an event: {source}; see chaos/checker/src/history.rs"
-    )]
+    #[error("line {line} of the history is not an event: {source}; see chaos/checker/src/history.rs")]
     Event {
         /// The line number, from 1.
         line: usize,
@@ -60,9 +58,6 @@ pub fn read(input: impl BufRead) -> Result<Vec<Line>, ReadError> {
 /// # Errors
 /// Returns an error if the file cannot be read or has an invalid line.
 pub fn read_file(path: &Path) -> Result<Vec<Line>, ReadError> {
-    let file = File::open(path).map_err(|source| ReadError::Open {
-        path: path.to_owned(),
-        source,
-    })?;
+    let file = File::open(path).map_err(|source| ReadError::Open { path: path.to_owned(), source })?;
     read(BufReader::new(file))
 }

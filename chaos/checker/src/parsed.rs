@@ -22,15 +22,8 @@ pub(crate) struct WatermarkKey<'c> {
 impl<'c> WatermarkKey<'c> {
     /// Returns what a high watermark is for, and its level and round.
     pub(crate) fn of(watermark: &'c HighWatermark) -> (Self, LevelRound) {
-        let watermark_key = Self {
-            key: &watermark.key,
-            chain: &watermark.chain,
-            kind: watermark.kind,
-        };
-        let level_round = LevelRound {
-            level: watermark.level,
-            round: watermark.round,
-        };
+        let watermark_key = Self { key: &watermark.key, chain: &watermark.chain, kind: watermark.kind };
+        let level_round = LevelRound { level: watermark.level, round: watermark.round };
         (watermark_key, level_round)
     }
 }
@@ -57,16 +50,8 @@ impl Message<'_> {
     /// Returns what a consensus message is for.
     pub(crate) fn consensus(&self) -> Option<(WatermarkKey<'_>, LevelRound)> {
         match &self.content {
-            Content::Consensus {
-                kind,
-                chain,
-                level_round,
-            } => {
-                let watermark_key = WatermarkKey {
-                    key: self.key,
-                    chain,
-                    kind: *kind,
-                };
+            Content::Consensus { kind, chain, level_round } => {
+                let watermark_key = WatermarkKey { key: self.key, chain, kind: *kind };
                 Some((watermark_key, *level_round))
             }
             Content::Other | Content::Unreadable(_) => None,
@@ -191,20 +176,12 @@ impl<'h> ParsedHistory<'h> {
             _ => return None,
         };
         let (id, message) = self.message(parsed)?;
-        Some(SignedMessage {
-            stage,
-            id,
-            message,
-            signature: parsed.signature,
-        })
+        Some(SignedMessage { stage, id, message, signature: parsed.signature })
     }
 
     /// Returns the signature mode of a key; `None` if it changed.
     pub(crate) fn signature_mode(&self, key: &str) -> Option<SignatureMode> {
-        match (
-            self.deterministic.contains(key),
-            self.recorded.contains(key),
-        ) {
+        match (self.deterministic.contains(key), self.recorded.contains(key)) {
             (true, false) => Some(SignatureMode::Deterministic),
             (false, true) => Some(SignatureMode::Recorded),
             (true, true) | (false, false) => None,
@@ -237,10 +214,7 @@ fn enrolled(line: &Line) -> Option<&Key> {
 /// Returns the key that an operator enrolls or changes.
 pub(crate) const fn enrolled_by(event: &Event) -> Option<&Key> {
     match event {
-        Event::OperatorAsked {
-            action: Action::Enroll(key),
-            ..
-        } => Some(key),
+        Event::OperatorAsked { action: Action::Enroll(key), .. } => Some(key),
         _ => None,
     }
 }
@@ -266,41 +240,21 @@ impl<'h> Parser<'h> {
             asked: None,
         };
         match &line.event {
-            Event::Asked {
-                request,
-                key,
-                bytes,
-                ..
-            } => {
+            Event::Asked { request, key, bytes, .. } => {
                 parsed.message = self.message(key, bytes);
                 if let Some(message) = parsed.message.and_then(|id| self.messages.get_mut(id.0)) {
                     message.first_asked.get_or_insert(number);
                 }
-                self.requests
-                    .entry(*request)
-                    .or_insert((number, parsed.message));
+                self.requests.entry(*request).or_insert((number, parsed.message));
             }
-            Event::Answered {
-                request, signature, ..
-            } => {
+            Event::Answered { request, signature, .. } => {
                 if let Some((asked, message)) = self.requests.get(request) {
                     parsed.asked = Some(*asked);
                     parsed.message = *message;
                 }
                 parsed.signature = signature.as_ref().map(|text| self.signature(text));
             }
-            Event::Signed {
-                key,
-                bytes,
-                signature,
-                ..
-            }
-            | Event::Released {
-                key,
-                bytes,
-                signature,
-                ..
-            } => {
+            Event::Signed { key, bytes, signature, .. } | Event::Released { key, bytes, signature, .. } => {
                 parsed.message = self.message(key, bytes);
                 parsed.signature = Some(self.signature(signature));
             }

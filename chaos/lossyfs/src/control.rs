@@ -65,9 +65,7 @@ impl Control {
     /// # Errors
     /// Returns an error if it does not happen within `limit`.
     pub fn wait_cut(&self, limit: Duration) -> Result<Cut, TimeoutError> {
-        self.power
-            .wait_until(limit, |disk| disk.cut())
-            .map_err(|stats| late("a power cut", limit, stats))
+        self.power.wait_until(limit, |disk| disk.cut()).map_err(|stats| late("a power cut", limit, stats))
     }
 
     /// Waits until a condition holds, for example `|stats| stats.eios > 0`. The disk is locked
@@ -75,12 +73,7 @@ impl Control {
     ///
     /// # Errors
     /// Returns an error with `what` if it does not hold within `limit`.
-    pub fn wait(
-        &self,
-        what: &str,
-        limit: Duration,
-        happened: impl Fn(&Stats) -> bool,
-    ) -> Result<Stats, TimeoutError> {
+    pub fn wait(&self, what: &str, limit: Duration, happened: impl Fn(&Stats) -> bool) -> Result<Stats, TimeoutError> {
         self.power
             .wait_until(limit, |disk| Some(disk.stats()).filter(&happened))
             .map_err(|stats| late(what, limit, stats))
@@ -155,9 +148,5 @@ impl Control {
 }
 
 fn late(what: &str, limit: Duration, stats: Box<Stats>) -> TimeoutError {
-    TimeoutError {
-        what: what.to_owned(),
-        limit,
-        stats,
-    }
+    TimeoutError { what: what.to_owned(), limit, stats }
 }

@@ -25,16 +25,8 @@ Times in milliseconds: median / longest.
 /// Returns the row for one round trip. `other` names another build.
 pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
     let spread = |times: &Vec<Duration>| {
-        let times: Vec<_> = times
-            .iter()
-            .map(|time| time.as_secs_f64() * 1_000.0)
-            .collect();
-        format!(
-            "{:.0} / {:.0}",
-            percentile(&times, 50),
-            percentile(&times, 100)
-        )
-        .replace("NaN / NaN", "none")
+        let times: Vec<_> = times.iter().map(|time| time.as_secs_f64() * 1_000.0).collect();
+        format!("{:.0} / {:.0}", percentile(&times, 50), percentile(&times, 100)).replace("NaN / NaN", "none")
     };
     let signatures = times.signatures.each_ref().map(spread).join(" | ");
     let (failed, elections, pauses) = (times.failed, times.elections, spread(&times.pauses));
@@ -52,21 +44,22 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover]) {
             let p50 = load.reply(50);
             format!("{p50:5.2} {:4.1} x {:5.2}", p50 / limit, load.reply(99))
         });
-        let parallel =
-            [few, many].map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.reply(50)));
+        let parallel = [few, many].map(|load| format!("{:7.0} {:6.2}", load.per_second(), load.reply(50)));
         let [of_leader, of_follower] = leader.processor_times();
-        screen::line(&format!(
-            "{:8} {:13} {name:4} | {limit:5.2} | {} | {} | {of_leader:6.2} {of_follower:8.2} {}",
-            row.keystore,
-            row.signatures,
-            sequential.join(" | "),
-            parallel.join(" "),
-            row.other.as_deref().unwrap_or_default(),
-        ).replace("NaN x", "     ").replace("NaN", "   "));
+        screen::line(
+            &format!(
+                "{:8} {:13} {name:4} | {limit:5.2} | {} | {} | {of_leader:6.2} {of_follower:8.2} {}",
+                row.keystore,
+                row.signatures,
+                sequential.join(" | "),
+                parallel.join(" "),
+                row.other.as_deref().unwrap_or_default(),
+            )
+            .replace("NaN x", "     ")
+            .replace("NaN", "   "),
+        );
     }
-    rows.iter()
-        .flat_map(|row| ratios(row, rows))
-        .for_each(|line| screen::line(&line));
+    rows.iter().flat_map(|row| ratios(row, rows)).for_each(|line| screen::line(&line));
     for failover in failovers {
         screen::line(&format!(
             "no signature after {}: p50 {:.0} ms, longest {:.0} ms; limit {:.1} ms {}",
@@ -106,10 +99,7 @@ fn ratios<'a>(own: &'a Row, rows: &'a [Row]) -> impl Iterator<Item = String> + '
 
 fn json(rows: &[Row], failovers: &[Failover]) -> serde_json::Value {
     let rows = rows.iter().map(|row| {
-        let loads =
-            row.loads
-                .iter()
-                .zip(["leader", "follower", "connections_16", "connections_64"]);
+        let loads = row.loads.iter().zip(["leader", "follower", "connections_16", "connections_64"]);
         let loads = loads.map(|(load, name)| {
             let figures = json!({
                 "p50_ms": load.reply(50),

@@ -30,12 +30,7 @@ pub(super) struct Chain {
 
 impl Chain {
     pub(super) fn new(key: PublicKeyHash) -> Self {
-        Self {
-            key,
-            began: Instant::now(),
-            skipped: AtomicU32::new(0),
-            attested: Mutex::default(),
-        }
+        Self { key, began: Instant::now(), skipped: AtomicU32::new(0), attested: Mutex::default() }
     }
 
     pub(super) fn level(&self) -> u32 {
@@ -57,10 +52,7 @@ impl Chain {
                     client.set_read_timeout(Some(TIMEOUT)).ok();
                     let lines = BufReader::new(&client).lines().map_while(Result::ok);
                     let request: String = lines.take_while(|line| !line.is_empty()).collect();
-                    let answer = request
-                        .split([' ', '?'])
-                        .nth(1)
-                        .and_then(|path| self.answer(path));
+                    let answer = request.split([' ', '?']).nth(1).and_then(|path| self.answer(path));
                     let (status, body) = answer.map_or((404, Value::Null), |body| (200, body));
                     let response = format!("HTTP/1.0 {status} \r\n\r\n{body}");
                     client.write_all(response.as_bytes()).ok();
@@ -73,8 +65,7 @@ impl Chain {
         let (key, parts) = (self.key.to_string(), path.split('/').collect::<Vec<_>>());
         Some(match *parts {
             [.., "head", "header"] => {
-                let now =
-                    chrono::DateTime::from_timestamp(system_clock()().as_secs().cast_signed(), 0);
+                let now = chrono::DateTime::from_timestamp(system_clock()().as_secs().cast_signed(), 0);
                 json!({ "chain_id": ChainId::MAINNET, "level": self.level(), "timestamp": now })
             }
             [.., "is_bootstrapped"] => json!({ "bootstrapped": true, "sync_state": "synced" }),

@@ -1,9 +1,6 @@
 //! Draws the steps of a seed.
 
-#![expect(
-    clippy::arithmetic_side_effects,
-    reason = "these are differences of sets"
-)]
+#![expect(clippy::arithmetic_side_effects, reason = "these are differences of sets")]
 
 use std::collections::BTreeSet;
 
@@ -55,11 +52,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     let mut dice = Dice::new(seed, RngStream::Plan, 0);
     let (is_shared, begins_earlier) = (dice.chance(200), dice.chance(250));
     // A shared key is recovered on three machines.
-    let counts = if is_shared {
-        [4, 5, MACHINES]
-    } else {
-        [3, 4, 5]
-    };
+    let counts = if is_shared { [4, 5, MACHINES] } else { [3, 4, 5] };
     let all: Machines = (1..=dice.one_of(&counts).copied().unwrap_or(3)).collect();
     let mut plan = Plan {
         dice,
@@ -75,10 +68,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
         plan.add(Verb::Earlier, vec![1, 2, 3]);
     }
     let begins_alone = !is_shared && plan.dice.chance(500);
-    plan.add(
-        Verb::Script,
-        if begins_alone { vec![1] } else { vec![1, 2, 3] },
-    );
+    plan.add(Verb::Script, if begins_alone { vec![1] } else { vec![1, 2, 3] });
     plan.add(Verb::Wait, vec![1]);
     if begins_alone {
         plan.add(Verb::Invite, vec![1, 2, 3]);
@@ -87,8 +77,7 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     while plan.last_label() < length {
         plan.draw();
     }
-    let is_possible =
-        |step: &Step| has_earlier || !matches!(step.verb, Verb::Earlier | Verb::Upgrade);
+    let is_possible = |step: &Step| has_earlier || !matches!(step.verb, Verb::Earlier | Verb::Upgrade);
     Steps(plan.steps.into_iter().filter(is_possible).collect())
 }
 
@@ -167,20 +156,13 @@ impl Plan {
         match verb {
             Verb::Unplug | Verb::Firewall => self.cut.extend(chosen),
             Verb::Reinstall => self.used = &self.used - &chosen,
-            Verb::Script | Verb::Setup | Verb::SetupBackup | Verb::Invite => {
-                self.used.extend(chosen)
-            }
+            Verb::Script | Verb::Setup | Verb::SetupBackup | Verb::Invite => self.used.extend(chosen),
             Verb::Earlier => self.earlier = chosen,
             Verb::Upgrade => self.earlier = &self.earlier - &chosen,
             _ => {}
         }
-        let (last, looks_back) = (
-            self.last_label(),
-            [Verb::Restore, Verb::SetupBackup, Verb::Recover],
-        );
-        let at = looks_back
-            .contains(&verb)
-            .then(|| self.dice.between(1, last));
+        let (last, looks_back) = (self.last_label(), [Verb::Restore, Verb::SetupBackup, Verb::Recover]);
+        let at = looks_back.contains(&verb).then(|| self.dice.between(1, last));
         let is_split = self.is_shared && verb == Verb::Script;
         self.steps.push(Step {
             label: last.saturating_add(1),

@@ -25,16 +25,9 @@ pub(crate) struct Settings {
 pub(crate) fn write(file: &Path, ports: Ports, settings: &Settings) -> Result<(), ScenarioError> {
     let Ports { signer, peers, ops } = ports;
     let lines = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect();
-    let (top, times, sections): (String, String, String) = (
-        lines(&settings.top),
-        lines(&settings.times),
-        lines(&settings.sections),
-    );
-    let audit = if settings.without_audit {
-        ""
-    } else {
-        "audit_file = \"audit.jsonl\"\n"
-    };
+    let (top, times, sections): (String, String, String) =
+        (lines(&settings.top), lines(&settings.times), lines(&settings.sections));
+    let audit = if settings.without_audit { "" } else { "audit_file = \"audit.jsonl\"\n" };
     let text = format!(
         "# Written by `quorate-chaos run`; deploy/node.toml explains each line.\n\
          data_dir = \"data\"\n{audit}{top}\n\

@@ -59,13 +59,8 @@ pub(crate) fn forget_rejection(copied: &Path, data_dir: &Path) -> Result<(), Sce
 
 /// Exchanges two directories.
 pub(crate) fn swap(one: &Path, other: &Path) -> Result<(), ScenarioError> {
-    let exchanged = rustix::fs::renameat_with(
-        rustix::fs::CWD,
-        one,
-        rustix::fs::CWD,
-        other,
-        rustix::fs::RenameFlags::EXCHANGE,
-    );
+    let exchanged =
+        rustix::fs::renameat_with(rustix::fs::CWD, one, rustix::fs::CWD, other, rustix::fs::RenameFlags::EXCHANGE);
     exchanged.map_err(|error| ScenarioError::file(one)(io::Error::from(error)))
 }
 
@@ -100,12 +95,7 @@ pub(crate) struct ClonedNode {
 impl ClonedNode {
     /// Creates a node on a copy of `data`, which is not running. Its files are in `directory`, and
     /// `program` starts it.
-    pub(crate) fn of(
-        machine: &Machine,
-        data: &Path,
-        directory: &Path,
-        program: &Path,
-    ) -> Result<Self, ScenarioError> {
+    pub(crate) fn of(machine: &Machine, data: &Path, directory: &Path, program: &Path) -> Result<Self, ScenarioError> {
         let free = Ports::plan(0, 1)?;
         let ports = free.first().copied();
         let ports = ports.ok_or_else(|| ScenarioError::step("no free ports"))?;
@@ -113,10 +103,7 @@ impl ClonedNode {
         let process = NodeProcess::new(machine.id(), program, directory.to_owned(), ports);
         config::write(&process.config(), ports, &Settings::default())?;
         copy(data, &process.data_dir())?;
-        Ok(Self {
-            process,
-            directory: directory.to_owned(),
-        })
+        Ok(Self { process, directory: directory.to_owned() })
     }
 
     /// Returns its data directory.

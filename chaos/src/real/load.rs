@@ -65,13 +65,7 @@ struct KeyLoad {
 impl Load {
     /// Creates bakers without a key.
     pub(crate) fn new(bakers: [Baker; 2], seed: u64) -> Self {
-        Self {
-            bakers,
-            seed,
-            stop: Arc::default(),
-            keys: Vec::new(),
-            tasks: JoinSet::new(),
-        }
+        Self { bakers, seed, stop: Arc::default(), keys: Vec::new(), tasks: JoinSet::new() }
     }
 
     /// Lets the bakers use this key.
@@ -96,11 +90,7 @@ impl Load {
     }
 
     /// Waits until `more` messages were signed with every key.
-    pub(crate) async fn wait_for_each_key(
-        &self,
-        more: usize,
-        limit: Duration,
-    ) -> Result<(), ScenarioError> {
+    pub(crate) async fn wait_for_each_key(&self, more: usize, limit: Duration) -> Result<(), ScenarioError> {
         let mut wanted = Vec::new();
         for (key, counts) in &self.keys {
             let now = counts.signed.load(Ordering::Relaxed);
@@ -175,11 +165,7 @@ impl KeyLoad {
             other.request_until_decided(second, key, &theirs)
         );
         self.counts.add(decided);
-        let again = if self.random.random_bool(0.5) {
-            &mine
-        } else {
-            &theirs
-        };
+        let again = if self.random.random_bool(0.5) { &mine } else { &theirs };
         one.request_until_decided(third, key, again).await;
         if self.random.random_bool(0.1)
             && let Some(old) = self.old.front()

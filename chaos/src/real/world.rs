@@ -57,11 +57,7 @@ impl World {
             config::write(&machine.process().config(), ports, settings)?;
             machines.push(machine);
         }
-        Ok(Self {
-            machines,
-            test_keys,
-            journal,
-        })
+        Ok(Self { machines, test_keys, journal })
     }
 
     /// Returns a machine.
@@ -113,26 +109,15 @@ impl World {
             let ran = machine.process().pid().is_some();
             machine.process_mut().kill()?;
             if ran {
-                self.journal.record(Event::Ended {
-                    node: *id,
-                    code: None,
-                });
+                self.journal.record(Event::Ended { node: *id, code: None });
             }
         }
         Ok(())
     }
 
     /// Waits until a node exits. Returns its exit code.
-    pub(crate) async fn ended(
-        &mut self,
-        id: u64,
-        limit: Duration,
-    ) -> Result<Option<i32>, ScenarioError> {
-        let status = self
-            .machine_mut(id)?
-            .process_mut()
-            .wait_ended(limit)
-            .await?;
+    pub(crate) async fn ended(&mut self, id: u64, limit: Duration) -> Result<Option<i32>, ScenarioError> {
+        let status = self.machine_mut(id)?.process_mut().wait_ended(limit).await?;
         let code = status.code();
         self.journal.record(Event::Ended { node: id, code });
         Ok(code)
@@ -157,11 +142,7 @@ impl World {
     }
 
     /// Runs `quorate cluster bootstrap` on one node.
-    pub(crate) async fn bootstrap_on(
-        &self,
-        id: u64,
-        lines: &[String],
-    ) -> Result<String, ScenarioError> {
+    pub(crate) async fn bootstrap_on(&self, id: u64, lines: &[String]) -> Result<String, ScenarioError> {
         let mut text = vec!["cluster", "bootstrap"];
         text.extend(lines.iter().map(String::as_str));
         self.quorate(id, &text).await
@@ -224,9 +205,7 @@ impl World {
                 named.push(status.leader);
             }
             match named.first() {
-                Some(Some(leader)) if named.iter().all(|other| other == &Some(*leader)) => {
-                    Ok(*leader)
-                }
+                Some(Some(leader)) if named.iter().all(|other| other == &Some(*leader)) => Ok(*leader),
                 _ => Err(format!("they name {named:?}")),
             }
         });
@@ -243,11 +222,7 @@ impl World {
     /// Returns the nodes whose process is running.
     pub(crate) fn running(&self) -> Vec<u64> {
         let running = |machine: &&Machine| machine.process().pid().is_some();
-        self.machines
-            .iter()
-            .filter(running)
-            .map(Machine::id)
-            .collect()
+        self.machines.iter().filter(running).map(Machine::id).collect()
     }
 
     /// Waits until these nodes are ready to sign.
@@ -265,9 +240,7 @@ impl World {
                     Err(error) => error.to_string(),
                 };
                 if deadline.passed() {
-                    return Err(ScenarioError::step(format!(
-                        "node {id} is not ready: {instead}"
-                    )));
+                    return Err(ScenarioError::step(format!("node {id} is not ready: {instead}")));
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }

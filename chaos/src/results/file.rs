@@ -10,10 +10,7 @@ use super::{Origin, Results, ResultsError};
 impl Results {
     /// Creates empty results for a command.
     pub fn of(origin: Origin) -> Self {
-        Self {
-            origins: vec![origin],
-            ..Self::default()
-        }
+        Self { origins: vec![origin], ..Self::default() }
     }
 
     /// Reads a results file.
@@ -21,15 +18,9 @@ impl Results {
     /// # Errors
     /// Returns an error if the file cannot be read, or has missing or unknown fields.
     pub fn read(path: &Path) -> Result<Self, ResultsError> {
-        let text = fs::read(path).map_err(|source| ResultsError::File {
-            what: "cannot read",
-            path: path.into(),
-            source,
-        })?;
-        serde_json::from_slice(&text).map_err(|source| ResultsError::Format {
-            path: path.into(),
-            source,
-        })
+        let text =
+            fs::read(path).map_err(|source| ResultsError::File { what: "cannot read", path: path.into(), source })?;
+        serde_json::from_slice(&text).map_err(|source| ResultsError::Format { path: path.into(), source })
     }
 
     /// Reads and combines results files.
@@ -58,11 +49,7 @@ impl Results {
     /// # Errors
     /// Returns an error if it cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), ResultsError> {
-        let fails = |source| ResultsError::File {
-            what: "cannot write",
-            path: path.into(),
-            source,
-        };
+        let fails = |source| ResultsError::File { what: "cannot write", path: path.into(), source };
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory).map_err(fails)?;
         }

@@ -12,20 +12,12 @@ pub struct Tally {
 impl Tally {
     /// Starts counting and measuring the time.
     pub fn start() -> Self {
-        Self {
-            started: Instant::now(),
-            passed: 0,
-            failed: 0,
-        }
+        Self { started: Instant::now(), passed: 0, failed: 0 }
     }
 
     /// Counts a test.
     pub const fn count(&mut self, passed: bool) {
-        let counter = if passed {
-            &mut self.passed
-        } else {
-            &mut self.failed
-        };
+        let counter = if passed { &mut self.passed } else { &mut self.failed };
         *counter = counter.saturating_add(1);
     }
 
@@ -73,14 +65,12 @@ mod tests {
         let mut tally = Tally::start();
         assert!(!tally.is_ok());
         tally.count(true);
-        assert!(tally.to_string().starts_with(
-            "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in "
-        ));
-        tally.count(false);
         assert!(
-            tally
-                .to_string()
-                .starts_with("test result: FAILED. 1 passed; 1 failed;")
+            tally.to_string().starts_with(
+                "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in "
+            )
         );
+        tally.count(false);
+        assert!(tally.to_string().starts_with("test result: FAILED. 1 passed; 1 failed;"));
     }
 }

@@ -72,11 +72,7 @@ impl Environment {
     /// Moves the wall clock of all machines forward or back.
     pub fn jump_clock(&self, forward: bool, seconds: u64) {
         let now = self.clock_s.load(Ordering::Relaxed);
-        let then = if forward {
-            now.saturating_add(seconds)
-        } else {
-            now.saturating_sub(seconds)
-        };
+        let then = if forward { now.saturating_add(seconds) } else { now.saturating_sub(seconds) };
         self.clock_s.store(then, Ordering::Relaxed);
     }
 

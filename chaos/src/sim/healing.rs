@@ -59,10 +59,7 @@ pub async fn heal(world: &Arc<World>) {
 /// watermarks of each node to the history.
 pub(super) async fn must_sign(world: &Arc<World>, healed: Vec<Machine>, level: u32) {
     let bound_us = u64::try_from(BOUND.as_micros()).unwrap_or(u64::MAX);
-    let nodes = healed
-        .iter()
-        .filter_map(|one| world.node_of(*one))
-        .collect();
+    let nodes = healed.iter().filter_map(|one| world.node_of(*one)).collect();
     world.history.write(Event::Healed { bound_us, nodes });
     for machine in &healed {
         world.start_later(*machine, Duration::ZERO);
@@ -119,17 +116,8 @@ pub(super) async fn sign_level(world: &Arc<World>, machines: &[Machine], level: 
 }
 
 /// Requests an attestation with the first key once. Returns whether it was signed within `limit`.
-pub(super) async fn attest(
-    world: &Arc<World>,
-    machine: Machine,
-    level: u32,
-    limit: Duration,
-) -> bool {
-    let key = world
-        .plan
-        .keys
-        .first()
-        .and_then(|plan| pair(plan.curve, plan.set));
+pub(super) async fn attest(world: &Arc<World>, machine: Machine, level: u32, limit: Duration) -> bool {
+    let key = world.plan.keys.first().and_then(|plan| pair(plan.curve, plan.set));
     let Some((pair, at)) = key.zip(level_round(level, 0)) else {
         return false;
     };
@@ -138,10 +126,7 @@ pub(super) async fn attest(
         key: pair.public().hash(),
         bytes: consensus(pair.public().curve(), Kind::Attestation, MAINNET, at, 0),
     };
-    let timing = RequestTiming {
-        one_way: Duration::from_millis(1),
-        client_timeout: limit,
-    };
+    let timing = RequestTiming { one_way: Duration::from_millis(1), client_timeout: limit };
     send(world, machine, &request, timing).await.status == 200
 }
 
@@ -149,11 +134,7 @@ pub(super) async fn attest(
 async fn wait_until_equal(world: &Arc<World>, healed: &[Machine]) {
     let end_us = world.history.at_us_after(SETTLE_LIMIT);
     loop {
-        let last = world
-            .machines()
-            .into_iter()
-            .filter_map(|one| applied(world, one))
-            .max();
+        let last = world.machines().into_iter().filter_map(|one| applied(world, one)).max();
         let is_equal = last.is_some() && healed.iter().all(|one| applied(world, *one) == last);
         if is_equal || world.history.at_us() >= end_us {
             return;
@@ -186,20 +167,14 @@ fn write_state_hashes(world: &World) {
         Some((host.node()?, replica))
     });
     let replicas: Vec<_> = replicas.collect();
-    let applied = replicas
-        .iter()
-        .filter_map(|(_, replica)| replica.state().applied());
+    let applied = replicas.iter().filter_map(|(_, replica)| replica.state().applied());
     let Some(index) = applied.map(|id| id.index).min() else {
         return;
     };
     for (node, replica) in replicas {
         let hash = replica.state().hash_at(index);
         if let Some(Ok(hash)) = hash.map(|hash| codec::encode(&hash)) {
-            world.history.write(Event::StateHash {
-                node,
-                index,
-                hash: hex::encode(hash),
-            });
+            world.history.write(Event::StateHash { node, index, hash: hex::encode(hash) });
         }
     }
 }
@@ -216,11 +191,7 @@ fn write_state(world: &World, machine: Machine) {
         for ((chain, kind), now) in &key.watermarks {
             let (digest, _) = now.granted();
             let place = (*hash, *chain, *kind);
-            watermarks.push(watermark(AuditedWatermark::new(
-                place,
-                now.level_round,
-                digest,
-            )));
+            watermarks.push(watermark(AuditedWatermark::new(place, now.level_round, digest)));
         }
     }
     if let Some(node) = world.node_of(machine) {

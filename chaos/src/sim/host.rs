@@ -273,10 +273,7 @@ impl Host {
         let keyring = Arc::new(self.hsm.keyring(&running.process));
         let drain = running.drain.clone();
         runtime::spawn(process::sign(running, keyring));
-        runtime::spawn(process::watch(
-            cluster.clone(),
-            self.environment.mempool.clone(),
-        ));
+        runtime::spawn(process::watch(cluster.clone(), self.environment.mempool.clone()));
         let stop = tokio::select! {
             stop = cluster.must_stop() => stop,
             () = cluster.left() => {

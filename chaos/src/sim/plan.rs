@@ -14,9 +14,7 @@ use super::network::{LinkConditions, Machine};
 use super::shares;
 
 /// The theme of a schedule.
-#[derive(
-    Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, clap::ValueEnum,
-)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Theme {
     /// All faults.
@@ -124,9 +122,7 @@ impl Plan {
         };
         let gap_ms = match theme {
             Theme::Elections | Theme::Restarts => (50, 700),
-            Theme::Mixed | Theme::Signers | Theme::Operators | Theme::Snapshots | Theme::Shares => {
-                (100, 900)
-            }
+            Theme::Mixed | Theme::Signers | Theme::Operators | Theme::Snapshots | Theme::Shares => (100, 900),
             Theme::Disks => (200, 600),
             Theme::Members | Theme::Traitor | Theme::Drills | Theme::Rivals => (300, 1_500),
         };
@@ -136,9 +132,7 @@ impl Plan {
         } else {
             (dice.between(100, 400), dice.between(0, 100))
         };
-        let level_ms = *dice
-            .weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)])
-            .unwrap_or(&1_000);
+        let level_ms = *dice.weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)]).unwrap_or(&1_000);
         // BLS takes real time, and a traitor needs few levels.
         let level_ms = level_ms.max(if theme == Theme::Traitor { 1_000 } else { 0 });
         let keys = keys(&mut dice, theme);
@@ -248,11 +242,7 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
     let (lost, twice) = match theme {
         Theme::Disks => (0, 0),
         Theme::Drills => {
-            return LinkConditions {
-                delay_us: (100, 900),
-                lost: 0,
-                twice: 0,
-            };
+            return LinkConditions { delay_us: (100, 900), lost: 0, twice: 0 };
         }
         Theme::Mixed
         | Theme::Elections
@@ -265,22 +255,14 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         | Theme::Rivals
         | Theme::Traitor => (dice.between(0, 20), dice.between(0, 30)),
     };
-    LinkConditions {
-        delay_us,
-        lost,
-        twice,
-    }
+    LinkConditions { delay_us, lost, twice }
 }
 
 /// Draws the keys. The first one is never disabled.
 fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
     let first = |dice: &mut Dice| u32::try_from(dice.between(10, 100_000)).unwrap_or(10);
     let anchor = KeyPlan {
-        curve: if dice.chance(60) {
-            Curve::Bls12_381
-        } else {
-            Curve::Ed25519
-        },
+        curve: if dice.chance(60) { Curve::Bls12_381 } else { Curve::Ed25519 },
         set: 0,
         signatures: SignatureMode::Deterministic,
         start_level: first(dice),
@@ -292,11 +274,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
         is_shared: false,
     };
     let hsm_key = |dice: &mut Dice, set: usize| KeyPlan {
-        curve: if dice.chance(200) {
-            Curve::P256
-        } else {
-            Curve::Secp256k1
-        },
+        curve: if dice.chance(200) { Curve::P256 } else { Curve::Secp256k1 },
         set,
         signatures: SignatureMode::Recorded,
         start_level: first(dice),
@@ -373,21 +351,11 @@ fn moved(dice: &mut Dice, set: usize) -> KeyPlan {
 /// Draws a key that another signer has used before. It is enrolled during the run.
 fn imported(dice: &mut Dice, set: usize) -> KeyPlan {
     let start_level = u32::try_from(dice.between(50, 5_000)).unwrap_or(50);
-    let round = dice
-        .chance(600)
-        .then(|| u32::try_from(dice.between(0, 2)).unwrap_or(0));
+    let round = dice.chance(600).then(|| u32::try_from(dice.between(0, 2)).unwrap_or(0));
     KeyPlan {
-        curve: if dice.chance(500) {
-            Curve::Ed25519
-        } else {
-            Curve::Secp256k1
-        },
+        curve: if dice.chance(500) { Curve::Ed25519 } else { Curve::Secp256k1 },
         set,
-        signatures: if dice.chance(500) {
-            SignatureMode::Deterministic
-        } else {
-            SignatureMode::Recorded
-        },
+        signatures: if dice.chance(500) { SignatureMode::Deterministic } else { SignatureMode::Recorded },
         start_level,
         first_level: start_level.saturating_sub(1),
         import: Some((start_level, round)),

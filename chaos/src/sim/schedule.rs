@@ -68,10 +68,7 @@ impl Schedule {
     ///
     /// # Panics
     /// Panics if tokio cannot create a runtime.
-    #[expect(
-        clippy::expect_used,
-        reason = "a runtime without I/O and threads needs nothing from the system"
-    )]
+    #[expect(clippy::expect_used, reason = "a runtime without I/O and threads needs nothing from the system")]
     pub fn run(&self) -> Outcome {
         let runtime = Builder::new_current_thread()
             .enable_time()
@@ -86,18 +83,9 @@ impl Schedule {
         drop(runtime);
         let mut result = checker::check(&lines);
         // The other promises are about the log of one cluster, which this history does not have.
-        result
-            .violations
-            .retain(|it| theme != Theme::Rivals || it.invariant == Invariant::I1);
+        result.violations.retain(|it| theme != Theme::Rivals || it.invariant == Invariant::I1);
         let trace = json_lines(&lines).map_or_else(|error| error.to_string(), |all| trace(&all));
-        Outcome {
-            theme,
-            result,
-            unexplained,
-            trace,
-            lines,
-            counts,
-        }
+        Outcome { theme, result, unexplained, trace, lines, counts }
     }
 }
 

@@ -34,19 +34,13 @@ fn split(set: usize) -> Option<Split> {
         let share = Share::new(sharing.clone(), holder, proof.clone(), secret).ok()?;
         Some((holder, Arc::new(share)))
     });
-    Some(Split {
-        shares: shares.collect::<Option<_>>()?,
-        sharing,
-        secrets,
-    })
+    Some(Split { shares: shares.collect::<Option<_>>()?, sharing, secrets })
 }
 
 /// Returns how a key is split in the plans that share it.
 #[must_use]
 pub fn of(key: PublicKeyHash) -> Option<&'static Split> {
-    SPLITS
-        .iter()
-        .find(|split| split.sharing.public_key().hash() == key)
+    SPLITS.iter().find(|split| split.sharing.public_key().hash() == key)
 }
 
 /// Returns the key that signs the baker's requests.
@@ -90,9 +84,6 @@ mod tests {
         let key = pair(Curve::Bls12_381, 0).unwrap().public().hash();
         assert!(of(key).is_some());
         let decoded = SignableMessage::decode(key.curve(), drain(key));
-        assert!(
-            matches!(decoded, Ok(SignableMessage::Operation(_))),
-            "{decoded:?}"
-        );
+        assert!(matches!(decoded, Ok(SignableMessage::Operation(_))), "{decoded:?}");
     }
 }

@@ -72,10 +72,7 @@ impl Hsm {
     /// Stores a key in a key file or in an HSM.
     pub fn store(&self, pair: &Arc<Pair>, in_hsm: bool) {
         let key = pair.public().hash();
-        self.state
-            .lock()
-            .keys
-            .insert(key, (Arc::clone(pair), in_hsm));
+        self.state.lock().keys.insert(key, (Arc::clone(pair), in_hsm));
     }
 
     /// Changes the behavior.
@@ -99,11 +96,7 @@ impl Hsm {
             split.shares.get(&holder).cloned()
         });
         let keyring = Keyring::of(pairs.into_iter().map(|(pair, _)| {
-            let token: Arc<dyn Signer> = Arc::new(Token {
-                hsm: Arc::clone(self),
-                process: Arc::clone(process),
-                pair,
-            });
+            let token: Arc<dyn Signer> = Arc::new(Token { hsm: Arc::clone(self), process: Arc::clone(process), pair });
             token
         }));
         keyring.with_shares(shares).with_bakers(shares::bakers())
@@ -120,11 +113,7 @@ impl Hsm {
         let (time, mut behavior) = {
             let mut state = self.state.lock();
             let (usual, long) = (state.dice.micros(300, 4_000), state.dice.millis(100, 500));
-            let time = if state.behavior == SignerBehavior::Slow {
-                long
-            } else {
-                usual
-            };
+            let time = if state.behavior == SignerBehavior::Slow { long } else { usual };
             (time, state.behavior)
         };
         sleep(time).await;
@@ -190,9 +179,7 @@ impl Signer for Token {
         let (hsm, process, pair, in_hsm) = self.parts();
         async move {
             let signature = hsm.sign(&process, (&pair, in_hsm), grant.message()).await?;
-            grant
-                .into_signed(signature)
-                .map_err(|_wrong| SignError::wrong_signature())
+            grant.into_signed(signature).map_err(|_wrong| SignError::wrong_signature())
         }
         .boxed()
     }
@@ -203,12 +190,8 @@ impl Signer for Token {
             if permit.is_possession() {
                 return Err(SignError::new("proofs of possession are not simulated"));
             }
-            let signature = hsm
-                .sign(&process, (&pair, in_hsm), permit.message())
-                .await?;
-            permit
-                .into_released(signature)
-                .map_err(|_wrong| SignError::wrong_signature())
+            let signature = hsm.sign(&process, (&pair, in_hsm), permit.message()).await?;
+            permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
         }
         .boxed()
     }

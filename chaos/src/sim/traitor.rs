@@ -59,14 +59,7 @@ pub(super) async fn run(world: Arc<World>) {
     world.history.write(Event::Traitor { node: machine.0 });
     // An honest leader needs an intact cluster, so some traitors never forge a log.
     let forges = if dice.chance(300) { 0 } else { 700 };
-    let mut traitor = Traitor {
-        world,
-        host,
-        dice,
-        own,
-        logs: log::Forger::default(),
-        signed: BTreeMap::new(),
-    };
+    let mut traitor = Traitor { world, host, dice, own, logs: log::Forger::default(), signed: BTreeMap::new() };
     while !traitor.world.is_healing() {
         if let Some(running) = traitor.host.running() {
             key_holder::take_over(&running, machine.0, traitor.dice.chance(300));
@@ -101,9 +94,7 @@ impl Traitor {
     /// Draws a request of a baker: mostly a new one.
     fn overheard(&mut self) -> Option<SignRequest> {
         let all = self.world.overheard.lock();
-        let newest = all
-            .len()
-            .saturating_sub(if self.dice.chance(700) { 3 } else { usize::MAX });
+        let newest = all.len().saturating_sub(if self.dice.chance(700) { 3 } else { usize::MAX });
         self.dice.one_of(all.get(newest..)?).cloned()
     }
 
@@ -119,24 +110,14 @@ impl Traitor {
             None => shares::drain(key),
             Some((_, _, kind, at)) => {
                 let ahead = u32::try_from(self.dice.between(0, 2)).unwrap_or_default();
-                let at =
-                    level_round(at.level.get(), at.round.get().saturating_add(ahead)).unwrap_or(at);
-                consensus(
-                    key.curve(),
-                    kind,
-                    MAINNET,
-                    at,
-                    self.dice.between(1_000, 1_001),
-                )
+                let at = level_round(at.level.get(), at.round.get().saturating_add(ahead)).unwrap_or(at);
+                consensus(key.curve(), kind, MAINNET, at, self.dice.between(1_000, 1_001))
             }
         };
         match self.dice.between(0, 3) {
             0 => shares::signed_request(None, key, bytes),
             // The baker's signature of another message.
-            1 => SignRequest {
-                bytes,
-                ..overheard.clone()
-            },
+            1 => SignRequest { bytes, ..overheard.clone() },
             _ => shares::signed_request(Some(&self.own), key, bytes),
         }
     }
@@ -152,11 +133,7 @@ impl Traitor {
         });
         let is_open = enrolled.policy.authorized_keys.contains(self.own.public());
         let generation = enrolled.generation;
-        (!is_open).then_some(OperatorCommand::Edit {
-            key,
-            generation,
-            edit,
-        })
+        (!is_open).then_some(OperatorCommand::Edit { key, generation, edit })
     }
 
     /// Makes a node apply entries that grant this request, whatever the third node has.
@@ -164,44 +141,28 @@ impl Traitor {
         let Some(theirs) = self.world.host(victim).and_then(|host| host.running()) else {
             return;
         };
-        let (Some(replica), Some(split)) = (theirs.cluster.replica(), shares::of(request.key))
-        else {
+        let (Some(replica), Some(split)) = (theirs.cluster.replica(), shares::of(request.key)) else {
             return;
         };
         let open = self.open_policy(replica, request.key).map(Action::Command);
         let advance = match SignableMessage::decode(request.key.curve(), request.bytes.clone()) {
-            Ok(SignableMessage::Consensus(it)) => {
-                Some(Advance::new(split.sharing.public_key(), &it))
-            }
+            Ok(SignableMessage::Consensus(it)) => Some(Advance::new(split.sharing.public_key(), &it)),
             Ok(SignableMessage::Operation(_)) | Err(_) => None,
         };
-        let actions = open
-            .into_iter()
-            .chain(advance.map(Action::Advance))
-            .collect();
+        let actions = open.into_iter().chain(advance.map(Action::Advance)).collect();
         let (from, rewrites) = ((self.host.as_ref(), running), self.dice.chance(100));
-        if self
-            .logs
-            .show(&self.world, from, (victim, &theirs), actions, rewrites)
-            .await
-        {
+        if self.logs.show(&self.world, from, (victim, &theirs), actions, rewrites).await {
             self.world.coverage.count("traitor: a node took its log");
         }
     }
 
     /// Sends a request to an honest leader, which then gets the traitor's part.
     async fn forward(&mut self, running: &Running, request: &SignRequest) {
-        let leader = self
-            .world
-            .leader()
-            .filter(|leader| *leader != self.host.machine);
+        let leader = self.world.leader().filter(|leader| *leader != self.host.machine);
         let (Some(leader), Some(replica)) = (leader, running.cluster.replica()) else {
             return;
         };
-        let (cluster, open) = (
-            running.cluster.clone(),
-            self.open_policy(replica, request.key),
-        );
+        let (cluster, open) = (running.cluster.clone(), self.open_policy(replica, request.key));
         let asked = SignerRequest::Sign(request.clone());
         let reply = on(running, async move {
             if let Some(command) = open {
@@ -212,10 +173,7 @@ impl Traitor {
         });
         match reply.await.flatten() {
             Some(Reply::Signed { signature, .. }) => self.keep(request, &signature),
-            Some(Reply::Refused(_)) => self
-                .world
-                .coverage
-                .count("traitor: an honest leader refused"),
+            Some(Reply::Refused(_)) => self.world.coverage.count("traitor: an honest leader refused"),
             Some(Reply::Proven { .. } | Reply::Failed(_)) | None => {}
         }
     }
@@ -232,15 +190,9 @@ impl Traitor {
             1 => 0,
             _ => applied.map_or(0, |id| id.index),
         };
-        let asked = PartRequest {
-            request: request.clone(),
-            entry,
-            splits: [split.sharing.id()].into(),
-        };
+        let asked = PartRequest { request: request.clone(), entry, splits: [split.sharing.id()].into() };
         let cluster = running.cluster.clone();
-        let parts = on(running, async move {
-            cluster.parts(victim.0, asked, PATIENCE).await
-        });
+        let parts = on(running, async move { cluster.parts(victim.0, asked, PATIENCE).await });
         let Some(Ok(parts)) = parts.await else {
             return self.world.coverage.count("traitor: got no part");
         };
@@ -248,16 +200,11 @@ impl Traitor {
             return;
         }
         let me = self.host.machine.0;
-        let own = split
-            .secrets
-            .get(&me)
-            .map(|secret| (me, secret.sign(&request.bytes)));
+        let own = split.secrets.get(&me).map(|secret| (me, secret.sign(&request.bytes)));
         let parts = parts.into_values().map(|part| (victim.0, part)).chain(own);
         match split.sharing.combine(&parts.collect()) {
             Some(signature) => self.keep(&request, &signature),
-            None => self
-                .world
-                .add_unexplained(format!("node {} sent no valid part", victim.0)),
+            None => self.world.add_unexplained(format!("node {} sent no valid part", victim.0)),
         }
     }
 
@@ -274,36 +221,26 @@ impl Traitor {
             let text = "the parts of the traitor and of an honest node make no signature";
             return self.world.add_unexplained(text.to_owned());
         }
-        self.world.history.write(Event::Combined {
-            key: key_text(request.key),
-            bytes: hex::encode(&request.bytes),
-        });
+        self.world.history.write(Event::Combined { key: key_text(request.key), bytes: hex::encode(&request.bytes) });
         self.world.coverage.count("traitor: got a signature");
         if let Some(place) = place(request) {
             let signed = self.signed.entry(place).or_default();
             if signed.insert(request.bytes.clone()) && signed.len() > 1 {
-                self.world
-                    .coverage
-                    .count("traitor: signed twice for two bakers");
+                self.world.coverage.count("traitor: signed twice for two bakers");
             }
         }
     }
 }
 
 /// Runs something in the traitor's process. Returns `None` if a fault ends that first.
-async fn on<T: Send + 'static>(
-    running: &Running,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Option<T> {
+async fn on<T: Send + 'static>(running: &Running, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
     let task = running.process.tasks().spawn(work);
     running.process.outlives(task).await.ok()?.ok()
 }
 
 fn place(request: &SignRequest) -> Option<Place> {
     match SignableMessage::decode(request.key.curve(), request.bytes.clone()).ok()? {
-        SignableMessage::Consensus(it) => {
-            Some((request.key, it.chain(), it.kind(), it.level_round()))
-        }
+        SignableMessage::Consensus(it) => Some((request.key, it.chain(), it.kind(), it.level_round())),
         SignableMessage::Operation(_) => None,
     }
 }

@@ -40,18 +40,9 @@ impl std::fmt::Debug for SimTransport {
 }
 
 impl Transport for SimTransport {
-    fn serve(
-        &self,
-        pins: PinSet,
-        service: Arc<dyn PeerService>,
-    ) -> Result<BoxFuture<'static, ()>, TransportError> {
+    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
         let environment = self.environment.upgrade().ok_or("the run is over")?;
-        let listener = ListeningProcess {
-            key: self.key,
-            process: Arc::clone(&self.process),
-            pins,
-            service,
-        };
+        let listener = ListeningProcess { key: self.key, process: Arc::clone(&self.process), pins, service };
         let guard = ListenGuard {
             ticket: environment.network.listen(&self.address, listener),
             environment: Arc::downgrade(&environment),
@@ -78,12 +69,7 @@ impl Transport for SimTransport {
             let Some(environment) = self.environment.upgrade() else {
                 return Err(CallError::NotHandled("the run is over".to_owned()));
             };
-            let route = Route {
-                from: self.machine,
-                key: self.key,
-                member,
-                time,
-            };
+            let route = Route { from: self.machine, key: self.key, member, time };
             // A message arrives even if its sender has ended meanwhile.
             tokio::spawn(route.carry(environment, request, answer));
             match timeout(time, answered).await {
@@ -103,10 +89,7 @@ impl Transport for SimTransport {
     ) -> BoxFuture<'a, Option<(Fingerprint, Answer)>> {
         async move {
             let (fingerprint, address) = (self.found_at(address).await??, address.to_owned());
-            let member = Member {
-                address,
-                fingerprint,
-            };
+            let member = Member { address, fingerprint };
             Some((fingerprint, self.call(0, &member, request, time).await))
         }
         .boxed()
@@ -124,19 +107,10 @@ impl SimTransport {
         let environment = self.environment.upgrade()?;
         let to = environment.network.machine_at(address);
         let deadline = after(CONNECT_TIMEOUT);
-        let connecting = Packet {
-            request: Some(RequestKind::Watch),
-            bytes: 0,
-        };
+        let connecting = Packet { request: Some(RequestKind::Watch), bytes: 0 };
         arrives(&environment, (self.machine, to), connecting, deadline).await?;
         let listener = environment.network.listener(address);
-        arrives(
-            &environment,
-            (to, self.machine),
-            Packet::default(),
-            deadline,
-        )
-        .await?;
+        arrives(&environment, (to, self.machine), Packet::default(), deadline).await?;
         Some(listener.map(|listener| listener.key))
     }
 }
@@ -151,9 +125,7 @@ struct ListenGuard {
 impl Drop for ListenGuard {
     fn drop(&mut self) {
         if let Some(environment) = self.environment.upgrade() {
-            environment
-                .network
-                .stop_listening(&self.address, self.ticket);
+            environment.network.stop_listening(&self.address, self.ticket);
         }
     }
 }
@@ -171,19 +143,11 @@ type Answer = Result<PeerMessage, CallError>;
 
 impl Route {
     /// Delivers a message and returns the answer to the sender.
-    async fn carry(
-        self,
-        environment: Arc<Environment>,
-        request: PeerRequest,
-        answered: oneshot::Sender<Answer>,
-    ) {
+    async fn carry(self, environment: Arc<Environment>, request: PeerRequest, answered: oneshot::Sender<Answer>) {
         let to = environment.network.machine_at(&self.member.address);
         let deadline = after(self.time);
         let kind = request.kind;
-        let packet = Packet {
-            request: Some(kind),
-            bytes: request.message.body.len(),
-        };
+        let packet = Packet { request: Some(kind), bytes: request.message.body.len() };
         let Some(delivery) = arrives(&environment, (self.from, to), packet, deadline).await else {
             return drop(answered);
         };
@@ -207,18 +171,11 @@ impl Route {
         };
         let is_snapshot = kind == RequestKind::Snapshot;
         let answer = deliver(&listener, request).await;
-        let body = answer
-            .iter()
-            .flatten()
-            .map(|answer| answer.body.len())
-            .next();
+        let body = answer.iter().flatten().map(|answer| answer.body.len()).next();
         if is_snapshot && body.is_some() {
             environment.coverage.count("event: snapshot installed");
         }
-        let packet = Packet {
-            request: None,
-            bytes: body.unwrap_or_default(),
-        };
+        let packet = Packet { request: None, bytes: body.unwrap_or_default() };
         let arrived = arrives(&environment, (to, self.from), packet, deadline).await;
         // Without an answer, the connection has broken with the process. That must arrive too.
         let Some(answer) = arrived.and(answer) else {
@@ -291,10 +248,7 @@ fn connect(
 }
 
 /// Returns the answer of a process; `None` if it ends first.
-async fn deliver(
-    (listener, peer): &(ListeningProcess, Peer),
-    request: PeerRequest,
-) -> Option<Answer> {
+async fn deliver((listener, peer): &(ListeningProcess, Peer), request: PeerRequest) -> Option<Answer> {
     listener.process.pass(FaultPoint::MessageComes).ok()?;
     let handling = match peer.id {
         0 => listener.service.meet((peer.key, None), request),

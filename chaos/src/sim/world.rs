@@ -50,9 +50,8 @@ impl World {
     pub fn install(&self, cluster: ClusterState) -> Result<Arc<Host>, DataDirError> {
         let last = self.hosts().iter().map(|host| host.machine.0).max();
         let machine = Machine(last.unwrap_or_default().saturating_add(1));
-        let key =
-            NodeKey::from_seed(&Dice::new(self.plan.seed, RngStream::Product, machine.0).bytes())
-                .map_err(std::io::Error::other)?;
+        let key = NodeKey::from_seed(&Dice::new(self.plan.seed, RngStream::Product, machine.0).bytes())
+            .map_err(std::io::Error::other)?;
         let disk = MemoryDisk::new();
         disk.create_node(key.clone(), cluster)?;
         let host = Host::new(&self.environment, machine, None, key, disk);
@@ -69,8 +68,7 @@ impl World {
     /// Adds a machine.
     pub fn add(&self, host: Arc<Host>) {
         self.network.add_machine(host.machine, &host.address());
-        self.network
-            .set_distance(host.machine, self.plan.round_trip_ms(host.machine));
+        self.network.set_distance(host.machine, self.plan.round_trip_ms(host.machine));
         self.hosts.lock().insert(host.machine, host);
     }
 

@@ -26,13 +26,8 @@ pub(super) struct Check {
 impl Check {
     pub(super) fn run(&self, file: &Path) -> Result<(), ExitError> {
         let mut findings = Findings::default();
-        let has_no_node =
-            file == Path::new(CONFIG) && file.try_exists().is_ok_and(|exists| !exists);
-        match self
-            .url
-            .as_deref()
-            .or_else(|| has_no_node.then_some("http://127.0.0.1:6732"))
-        {
+        let has_no_node = file == Path::new(CONFIG) && file.try_exists().is_ok_and(|exists| !exists);
+        match self.url.as_deref().or_else(|| has_no_node.then_some("http://127.0.0.1:6732")) {
             Some(url) => runtime()?.block_on(baker::look(&mut findings, url))?,
             None => Machine::with(file, async |machine| {
                 if let Some(status) = machine::look(&mut findings, machine).await {

@@ -98,9 +98,7 @@ fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), 
     match (members.len(), single) {
         (1, true) | (3 | 5, false) => {}
         (count, _) => {
-            let what = format!(
-                "a cluster has 3 or 5 members, not {count}; to begin with 1 member, use `--single`"
-            );
+            let what = format!("a cluster has 3 or 5 members, not {count}; to begin with 1 member, use `--single`");
             return Err(ExitError::new(Exit::Config, what));
         }
     }
@@ -108,9 +106,7 @@ fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), 
     let (me, id) = (cluster.me, cluster.cluster_id);
     output::line(&format!("this is node {me} of cluster {id}"));
     match cluster.leader {
-        Some(leader) => output::line(&format!(
-            "node {leader} is the leader: the cluster is ready"
-        )),
+        Some(leader) => output::line(&format!("node {leader} is the leader: the cluster is ready")),
         None => output::note("no leader yet; run the same command on the other nodes"),
     }
     Ok(())
@@ -118,9 +114,7 @@ fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), 
 
 fn set_address(file: &Path, node: &str, address: String) -> Result<(), ExitError> {
     if !is_host_and_port(&address) {
-        let what = format!(
-            "{address:?} is not an address; use HOST:PORT, with brackets around an IPv6 address"
-        );
+        let what = format!("{address:?} is not an address; use HOST:PORT, with brackets around an IPv6 address");
         return Err(ExitError::new(Exit::Config, what));
     }
     with_node(file, async |own| {
@@ -128,9 +122,7 @@ fn set_address(file: &Path, node: &str, address: String) -> Result<(), ExitError
         let request = AddressRequest { node, address };
         own.set_address(&request).await?;
         let AddressRequest { node, address } = request;
-        output::line(&format!(
-            "using {address} for node {node} until node {node} reports another address"
-        ));
+        output::line(&format!("using {address} for node {node} until node {node} reports another address"));
         Ok(())
     })
 }

@@ -142,9 +142,8 @@ fn report_reload(loaded: &ReloadResponse) -> Result<(), ExitError> {
     }
     match loaded.errors.as_slice() {
         [] => Ok(()),
-        errors => Err(ExitError::failed(format!(
-            "{}\nfix this, then run `quorate key reload` again",
-            errors.join("\n")
-        ))),
+        errors => {
+            Err(ExitError::failed(format!("{}\nfix this, then run `quorate key reload` again", errors.join("\n"))))
+        }
     }
 }

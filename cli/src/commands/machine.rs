@@ -38,13 +38,8 @@ pub(super) struct Machine {
 
 impl Machine {
     /// Runs a command that may start a service, and may have a secret in memory.
-    pub(super) fn with(
-        file: &Path,
-        work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>,
-    ) -> Result<(), ExitError> {
-        let machine = Self {
-            file: std::path::absolute(file).map_err(ExitError::io)?,
-        };
+    pub(super) fn with(file: &Path, work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>) -> Result<(), ExitError> {
+        let machine = Self { file: std::path::absolute(file).map_err(ExitError::io)? };
         let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
         let data_dir = machine.config().map(|config| fs::read_dir(config.data_dir));
         let is_foreign = data_dir.is_ok_and(|read| read.is_err_and(is_denied));
@@ -61,8 +56,7 @@ impl Machine {
     }
 
     pub(super) fn is_service(&self) -> bool {
-        self.is_installed()
-            && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
+        self.is_installed() && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
     }
 
     pub(super) fn beside(&self, name: &str) -> PathBuf {
@@ -74,8 +68,7 @@ impl Machine {
     }
 
     pub(super) fn has_node(&self) -> bool {
-        self.config()
-            .is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
+        self.config().is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
     }
 
     pub(super) fn node(&self) -> Result<AdminClient, ExitError> {
@@ -85,8 +78,7 @@ impl Machine {
 
     /// Returns the status, once the node has had time to reach the others.
     pub(super) async fn status(&self) -> Result<Status, ExitError> {
-        self.status_when(SETTLING, |status| !status.settling)
-            .await?;
+        self.status_when(SETTLING, |status| !status.settling).await?;
         // One late hello is no dead node.
         let all_answer = |status: &Status| status.nodes.iter().all(|node| node.role != "unknown");
         self.status_when(Duration::from_secs(1), all_answer).await
@@ -110,12 +102,8 @@ impl Machine {
 
     /// Returns a command of this program. Only such a process becomes the user of the node.
     pub(super) fn quorate(&self, words: &str) -> Command {
-        let mut command =
-            Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
-        command
-            .arg("--config")
-            .arg(&self.file)
-            .args(words.split_whitespace());
+        let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
+        command.arg("--config").arg(&self.file).args(words.split_whitespace());
         command
     }
 
@@ -123,9 +111,7 @@ impl Machine {
     pub(super) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>, ExitError> {
         self.stop().await?;
         let old = disk::free_path(&self.config()?.data_dir.join("old-node-"));
-        let join = members
-            .iter()
-            .map(|member| format!("--join={}#{}", member.address, member.fingerprint));
+        let join = members.iter().map(|member| format!("--join={}#{}", member.address, member.fingerprint));
         run(self.quorate("init --again --yes").args(join))?;
         self.start().await?;
         Ok(old.exists().then_some(old))
@@ -136,9 +122,7 @@ impl Machine {
     pub(super) async fn found_cluster(&self) -> Result<(), ExitError> {
         let status = self.node()?.status().await?;
         if status.me.is_none() {
-            run(self
-                .quorate("cluster bootstrap --single")
-                .arg(status.member))?;
+            run(self.quorate("cluster bootstrap --single").arg(status.member))?;
         }
         Ok(())
     }
@@ -162,19 +146,11 @@ impl Machine {
             note("There is no service for this node. After a reboot, run `quorate node`.");
         }
         let log = || {
-            File::options()
-                .append(true)
-                .create(true)
-                .open(&path)
-                .map_err(|error| ExitError::io(disk::at(&path, error)))
+            File::options().append(true).create(true).open(&path).map_err(|error| ExitError::io(disk::at(&path, error)))
         };
         let mut command = self.quorate("node");
         // In its own group, Ctrl-C does not reach it.
-        command
-            .process_group(0)
-            .stdin(Stdio::null())
-            .stdout(log()?)
-            .stderr(log()?);
+        command.process_group(0).stdin(Stdio::null()).stdout(log()?).stderr(log()?);
         let mut child = command.spawn().map_err(ExitError::io)?;
         while node.status().await.is_err() {
             if let Some(ended) = child.try_wait().map_err(ExitError::io)? {
@@ -193,11 +169,8 @@ impl Machine {
         if let Some(node) = socket.and_then(|socket| socket_peercred(socket).ok()) {
             kill_process(node.pid, Signal::TERM).map_err(ExitError::io)?;
             // It may stay as a zombie. Its files are closed when its other threads have ended.
-            let runs =
-                |status: String| !status.contains("State:\tZ") || !status.contains("Threads:\t1\n");
-            while fs::read_to_string(format!("/proc/{}/status", node.pid.as_raw_nonzero()))
-                .is_ok_and(runs)
-            {
+            let runs = |status: String| !status.contains("State:\tZ") || !status.contains("Threads:\t1\n");
+            while fs::read_to_string(format!("/proc/{}/status", node.pid.as_raw_nonzero())).is_ok_and(runs) {
                 sleep(PAUSE).await;
             }
         }
@@ -207,20 +180,11 @@ impl Machine {
     /// Returns the last words of a node that is off.
     pub(super) fn why_off(&self) -> String {
         let log = match self.is_service() {
-            true => run(Command::new("journalctl").args([
-                "--identifier=quorate",
-                "--output=cat",
-                "--lines=10",
-            ]))
-            .ok(),
+            true => run(Command::new("journalctl").args(["--identifier=quorate", "--output=cat", "--lines=10"])).ok(),
             false => fs::read_to_string(self.beside("node.log")).ok(),
         };
         let mut lines = Vec::new();
-        for line in log
-            .iter()
-            .flat_map(|log| log.lines().rev())
-            .map_while(|line| line.strip_prefix("quorate: "))
-        {
+        for line in log.iter().flat_map(|log| log.lines().rev()).map_while(|line| line.strip_prefix("quorate: ")) {
             if !lines.contains(&line) {
                 lines.insert(0, line);
             }
@@ -235,9 +199,7 @@ impl Machine {
     pub(super) fn back_up(&self) {
         let done = match self.is_service() {
             true => systemctl("start quorate-backup"),
-            false => run(self
-                .quorate("watermarks export --keep 30 --out")
-                .arg(self.beside("backups"))),
+            false => run(self.quorate("watermarks export --keep 30 --out").arg(self.beside("backups"))),
         };
         if let Err(error) = done {
             note(&format!("There is no backup yet: {error}"));
@@ -256,44 +218,23 @@ pub(super) fn run(command: &mut Command) -> Result<String, ExitError> {
 
 /// The same with a short input.
 pub(super) fn run_with(command: &mut Command, input: &[u8]) -> Result<String, ExitError> {
-    let child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn();
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let output = child.and_then(|mut child| {
         // If it has ended already, its error says more.
         drop(child.stdin.take().map(|mut pipe| pipe.write_all(input)));
         child.wait_with_output()
     });
-    let output = output.map_err(|error| {
-        ExitError::io(format!(
-            "cannot run {}: {error}",
-            command.get_program().display()
-        ))
-    })?;
+    let output =
+        output.map_err(|error| ExitError::io(format!("cannot run {}: {error}", command.get_program().display())))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
     let said = format!("\n{}", String::from_utf8_lossy(&output.stderr));
-    let error = said
-        .split_once("\nquorate: ")
-        .map_or(&*said, |(_notes, error)| error);
-    Err(ExitError::new(
-        exit(output.status.code()),
-        error.trim().replace("\nquorate: ", "\n"),
-    ))
+    let error = said.split_once("\nquorate: ").map_or(&*said, |(_notes, error)| error);
+    Err(ExitError::new(exit(output.status.code()), error.trim().replace("\nquorate: ", "\n")))
 }
 
 fn exit(code: Option<i32>) -> Exit {
-    let mut all = [
-        Exit::Config,
-        Exit::Damaged,
-        Exit::Identity,
-        Exit::Io,
-        Exit::Password,
-    ]
-    .into_iter();
-    all.find(|exit| code == Some(exit.code().into()))
-        .unwrap_or(Exit::Failed)
+    let mut all = [Exit::Config, Exit::Damaged, Exit::Identity, Exit::Io, Exit::Password].into_iter();
+    all.find(|exit| code == Some(exit.code().into())).unwrap_or(Exit::Failed)
 }

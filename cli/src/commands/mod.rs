@@ -41,12 +41,7 @@ use crate::dev;
 
 /// Remote signer for Tezos bakers that runs on three nodes
 #[derive(Debug, Parser)]
-#[command(
-    name = "quorate",
-    version,
-    propagate_version = true,
-    disable_help_subcommand = true
-)]
+#[command(name = "quorate", version, propagate_version = true, disable_help_subcommand = true)]
 pub struct Cli {
     /// Configuration file of the node
     #[arg(
@@ -131,16 +126,11 @@ pub fn main() -> ExitCode {
         return ExitCode::from(Exit::Config.code());
     }
     // Their errors are paragraphs, with commands to copy.
-    let is_guided = matches!(
-        cli.command,
-        Command::Setup(_) | Command::Join(_) | Command::Invite(_)
-    );
+    let is_guided = matches!(cli.command, Command::Setup(_) | Command::Join(_) | Command::Invite(_));
     let done = match cli.command {
         Command::Setup(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Join(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
-        Command::Invite(args) => {
-            Machine::with(&cli.config, async |machine| args.run(machine).await)
-        }
+        Command::Invite(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Check(args) => args.run(&cli.config),
         // The exit code is 1, whatever failed on a node.
         Command::Dev(args) => dev::run(&args).map_err(ExitError::failed),
@@ -159,11 +149,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             for (index, line) in failure.what.lines().enumerate() {
-                let start = if is_guided && index > 0 {
-                    ""
-                } else {
-                    "quorate: "
-                };
+                let start = if is_guided && index > 0 { "" } else { "quorate: " };
                 output::note(&format!("{start}{line}"));
             }
             ExitCode::from(failure.exit.code())
@@ -219,10 +205,7 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
 }
 
 /// Runs `work` with a client of the node's admin socket.
-fn with_node<T>(
-    file: &Path,
-    work: impl AsyncFnOnce(AdminClient) -> Result<T, ExitError>,
-) -> Result<T, ExitError> {
+fn with_node<T>(file: &Path, work: impl AsyncFnOnce(AdminClient) -> Result<T, ExitError>) -> Result<T, ExitError> {
     let config = Config::load(file)?;
     let client = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     runtime()?.block_on(work(client))

@@ -24,8 +24,8 @@ pub(super) fn note(text: &str) {
 /// # Errors
 /// Returns an error if the value has no JSON form.
 pub(super) fn json(value: &impl Serialize) -> Result<(), ExitError> {
-    let text = serde_json::to_string(value)
-        .map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
+    let text =
+        serde_json::to_string(value).map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
     line(&text);
     Ok(())
 }
@@ -53,11 +53,7 @@ pub(super) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
 ///
 /// # Errors
 /// Returns the errors of [`confirm`].
-pub(super) fn confirm_despite(
-    warnings: &[String],
-    question: &str,
-    yes: bool,
-) -> Result<(), ExitError> {
+pub(super) fn confirm_despite(warnings: &[String], question: &str, yes: bool) -> Result<(), ExitError> {
     for warning in warnings {
         note(&format!("WARNING: {warning}"));
     }

@@ -71,15 +71,11 @@ fn print_node(status: &Status) {
     let (member, version) = (&status.member, &status.version);
     let Some(me) = status.me else {
         let next = match status.joining {
-            true => {
-                "next: `quorate cluster replace` or `add` with this line, on a node of the cluster"
-            }
+            true => "next: `quorate cluster replace` or `add` with this line, on a node of the cluster",
             false if !status.rivals.is_empty() => "next: see the warning",
             false => "next: `quorate cluster bootstrap` with the member lines of all nodes",
         };
-        output::line(&format!(
-            "not in a cluster yet, quorate {version}\nmember: {member}\n{next}"
-        ));
+        output::line(&format!("not in a cluster yet, quorate {version}\nmember: {member}\n{next}"));
         return;
     };
     let cluster = status.cluster_id.as_deref().unwrap_or("?");
@@ -98,19 +94,8 @@ fn print_node(status: &Status) {
 }
 
 fn print_table(nodes: &[NodeReport]) {
-    let head = [
-        "node",
-        "address",
-        "role",
-        "applied",
-        "starts",
-        "last hello",
-        "keys",
-        "version",
-        "log format",
-        "name",
-        "",
-    ];
+    let head =
+        ["node", "address", "role", "applied", "starts", "last hello", "keys", "version", "log format", "name", ""];
     let mut rows = vec![head.map(str::to_owned)];
     rows.extend(nodes.iter().map(row));
     let mut widths = [0; 11];
@@ -120,17 +105,13 @@ fn print_table(nodes: &[NodeReport]) {
         }
     }
     for row in &rows {
-        let cells = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell:width$}"));
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
         output::line(cells.collect::<Vec<_>>().join("  ").trim_end());
     }
 }
 
 fn row(node: &NodeReport) -> [String; 11] {
-    let number =
-        |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
+    let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
     let usable = node.can_sign.values().filter(|can_sign| **can_sign).count();
     let formats: Vec<String> = node.formats.iter().map(ToString::to_string).collect();
     let mut notes = Vec::new();
@@ -153,8 +134,7 @@ fn row(node: &NodeReport) -> [String; 11] {
         node.role.clone(),
         number(node.applied),
         number(node.boot),
-        node.hello_ms
-            .map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms ago")),
+        node.hello_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms ago")),
         format!("{usable} of {}", node.can_sign.len()),
         node.version.clone().unwrap_or_else(|| "-".to_owned()),
         formats.join(","),

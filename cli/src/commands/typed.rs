@@ -20,10 +20,7 @@ fn argument(typed: OsString) -> Vec<OsString> {
     if text.contains("#sha256:") && !text.starts_with('-') {
         // A shell passes on `"$MEMBERS"` as one argument, and people write commas between them.
         let members = text.split([' ', ',', '\t', '\r', '\n']).map(trim);
-        return members
-            .filter(|member| !member.is_empty())
-            .map(OsString::from)
-            .collect();
+        return members.filter(|member| !member.is_empty()).map(OsString::from).collect();
     }
     let meant = match text.split_once('=') {
         Some((option, value)) if option.starts_with("--") => format!("{option}={}", trim(value)),
@@ -36,9 +33,6 @@ fn argument(typed: OsString) -> Vec<OsString> {
 pub(super) fn show_hidden(arguments: &[OsString]) {
     let texts = arguments.iter().filter_map(|argument| argument.to_str());
     for text in texts.filter(|text| text.contains(is_hidden)) {
-        output::note(&format!(
-            "quorate: no terminal shows a character in {}; type this again",
-            input::visible(text)
-        ));
+        output::note(&format!("quorate: no terminal shows a character in {}; type this again", input::visible(text)));
     }
 }

@@ -41,9 +41,9 @@ pub(super) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
         });
         let owner = owner.map_err(|error| ExitError::io(disk::at(dir, error)))?;
         return match owner {
-            Some(owner) if owner.uid() != 0 => switch_to(&owner).map_err(|error| {
-                ExitError::io(format!("cannot become user {}: {error}", owner.uid()))
-            }),
+            Some(owner) if owner.uid() != 0 => {
+                switch_to(&owner).map_err(|error| ExitError::io(format!("cannot become user {}: {error}", owner.uid())))
+            }
             Some(_) | None => Ok(()),
         };
     }
@@ -66,10 +66,7 @@ pub(super) fn give_to_service(dir: &Path) -> Result<(), ExitError> {
     let give = || {
         // Others must be able to reach the directory.
         if let Some(parent) = dir.parent() {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o755)
-                .create(parent)?;
+            DirBuilder::new().recursive(true).mode(0o755).create(parent)?;
         }
         disk::create_dir(dir)?;
         match fs::metadata(dir)?.uid() == 0 && is_empty() {
@@ -99,19 +96,14 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
 pub(super) fn needs_root() -> ExitError {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
     let words = words.join(" ".as_ref());
-    ExitError::new(
-        Exit::Config,
-        format!("this needs root. Run: sudo quorate {}", words.display()),
-    )
+    ExitError::new(Exit::Config, format!("this needs root. Run: sudo quorate {}", words.display()))
 }
 
 fn other_user(dir: &Path) -> ExitError {
     let is_own = fs::metadata(dir).is_ok_and(|found| found.uid() == geteuid().as_raw());
     let dir = dir.display();
     let what = match is_own {
-        true => format!(
-            "the files in {dir} belong to another user; run `sudo chown -R --reference={dir} {dir}`"
-        ),
+        true => format!("the files in {dir} belong to another user; run `sudo chown -R --reference={dir} {dir}`"),
         false => format!("the node in {dir} belongs to another user; run this command with `sudo`"),
     };
     ExitError::new(Exit::Config, what)

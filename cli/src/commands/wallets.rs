@@ -28,12 +28,7 @@ impl Wallet {
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
         let homes = users.lines().filter_map(|user| user.split(':').nth(5));
         let homes = homes.map(PathBuf::from).chain(env::home_dir());
-        let names = [
-            ".tezos-client",
-            ".octez-client",
-            ".tezos-signer",
-            ".octez-signer",
-        ];
+        let names = [".tezos-client", ".octez-client", ".tezos-signer", ".octez-signer"];
         let dirs = homes.flat_map(|home| names.map(|name| home.join(name)));
         dirs.filter(|dir| dir.is_dir()).map(Self).collect()
     }
@@ -44,19 +39,12 @@ impl Wallet {
     }
 
     fn json<T: DeserializeOwned + Default>(&self, name: &str) -> T {
-        self.text(name)
-            .and_then(|text| serde_json::from_str(&text).ok())
-            .unwrap_or_default()
+        self.text(name).and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
     }
 
     /// Returns the address of its octez-node.
     pub(super) fn endpoint(&self) -> Option<String> {
-        Some(
-            self.json::<Value>("config")
-                .get("endpoint")?
-                .as_str()?
-                .to_owned(),
-        )
+        Some(self.json::<Value>("config").get("endpoint")?.as_str()?.to_owned())
     }
 
     pub(super) fn aliases(&self) -> Vec<Alias> {
@@ -64,27 +52,15 @@ impl Wallet {
     }
 
     pub(super) fn name_of(&self, key: PublicKeyHash) -> Option<String> {
-        self.aliases()
-            .into_iter()
-            .find(|alias| alias.value == key)
-            .map(|alias| alias.name)
+        self.aliases().into_iter().find(|alias| alias.value == key).map(|alias| alias.name)
     }
 
     /// Returns the key that octez's package bakes with, or the one that is called `baker`, or the only one.
     pub(super) fn baker(&self) -> Option<PublicKeyHash> {
-        let defaults = input::file(Path::new("/etc/default/octez-baker"), WRITTEN_BYTES_MAX)
-            .unwrap_or_default();
-        let name = defaults
-            .lines()
-            .find_map(|line| line.strip_prefix("BAKER_KEY="))
-            .map(trim);
-        let (name, aliases) = (
-            name.filter(|name| !name.is_empty()).unwrap_or("baker"),
-            self.aliases(),
-        );
-        let named = aliases
-            .iter()
-            .find(|alias| alias.name == name || aliases.len() == 1);
+        let defaults = input::file(Path::new("/etc/default/octez-baker"), WRITTEN_BYTES_MAX).unwrap_or_default();
+        let name = defaults.lines().find_map(|line| line.strip_prefix("BAKER_KEY=")).map(trim);
+        let (name, aliases) = (name.filter(|name| !name.is_empty()).unwrap_or("baker"), self.aliases());
+        let named = aliases.iter().find(|alias| alias.name == name || aliases.len() == 1);
         name.parse().ok().or_else(|| named.map(|alias| alias.value))
     }
 }

@@ -36,11 +36,7 @@ impl Cluster {
         let ports = (1..).zip(Ports::plan(plan.signer_port, 3)?);
         let nodes = ports.map(|(id, ports)| config::create_node(plan, id, ports));
         let nodes: Vec<NodeProcess> = nodes.collect::<Result<_, _>>()?;
-        Ok(Self {
-            keys: keys::create(plan, &nodes).await?,
-            nodes,
-            signatures: plan.signatures,
-        })
+        Ok(Self { keys: keys::create(plan, &nodes).await?, nodes, signatures: plan.signatures })
     }
 
     /// Starts the nodes, bootstraps the cluster and enrolls its keys. Waits until all nodes can sign.
@@ -118,9 +114,7 @@ impl Cluster {
                 leaders.push(status.map_err(|error| error.to_string())?.leader);
             }
             match leaders.first() {
-                Some(Some(leader)) if leaders.iter().all(|other| *other == Some(*leader)) => {
-                    Ok(*leader)
-                }
+                Some(Some(leader)) if leaders.iter().all(|other| *other == Some(*leader)) => Ok(*leader),
                 _ => Err(format!("the nodes report {leaders:?}")),
             }
         })
@@ -132,22 +126,16 @@ impl Cluster {
     /// # Errors
     /// Returns an error if a node has ended, or that takes too long.
     pub async fn ready(&mut self) -> Result<(), ExitError> {
-        self.nodes
-            .iter_mut()
-            .try_for_each(NodeProcess::check_running)?;
+        self.nodes.iter_mut().try_for_each(NodeProcess::check_running)?;
         let http = http_client::builder().timeout(STEP_MAX);
         let http = http.build().map_err(ExitError::failed)?;
         for node in self.running() {
             let url = format!("{}/readyz", node.ops_url());
-            wait_for(
-                &format!("node {} to be ready", node.id()),
-                STEP_MAX,
-                || async {
-                    let response = http.get(&url).send().await;
-                    let response = response.and_then(reqwest::Response::error_for_status);
-                    response.map(drop).map_err(|error| error.to_string())
-                },
-            )
+            wait_for(&format!("node {} to be ready", node.id()), STEP_MAX, || async {
+                let response = http.get(&url).send().await;
+                let response = response.and_then(reqwest::Response::error_for_status);
+                response.map(drop).map_err(|error| error.to_string())
+            })
             .await?;
         }
         Ok(())
@@ -207,10 +195,7 @@ impl Cluster {
 
     fn admin(&self, id: u64) -> Result<AdminClient, ExitError> {
         let node = self.nodes.iter().find(|node| node.id() == id);
-        let socket = node
-            .ok_or_else(|| no_node(id))?
-            .data_dir()
-            .join("admin.sock");
+        let socket = node.ok_or_else(|| no_node(id))?.data_dir().join("admin.sock");
         AdminClient::new(&socket, STEP_MAX)
     }
 }

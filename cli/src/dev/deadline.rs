@@ -18,10 +18,7 @@ pub struct Deadline {
 impl Deadline {
     /// Creates a deadline this long from now.
     pub fn after(limit: Duration) -> Self {
-        Self {
-            start: Instant::now(),
-            limit,
-        }
+        Self { start: Instant::now(), limit }
     }
 
     /// Returns the time that is left.
@@ -39,11 +36,7 @@ impl Deadline {
 ///
 /// # Errors
 /// Returns an error with the last one of `check` if it has not succeeded within `limit`.
-pub async fn wait_for<T, F>(
-    what: &str,
-    limit: Duration,
-    mut check: impl FnMut() -> F,
-) -> Result<T, ExitError>
+pub async fn wait_for<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T, ExitError>
 where
     F: Future<Output = Result<T, String>>,
 {
@@ -53,9 +46,7 @@ where
             Ok(found) => return Ok(found),
             Err(instead) if deadline.passed() => {
                 let seconds = limit.as_secs();
-                return Err(ExitError::failed(format!(
-                    "timed out after {seconds} s waiting for {what}: {instead}"
-                )));
+                return Err(ExitError::failed(format!("timed out after {seconds} s waiting for {what}: {instead}")));
             }
             Err(_) => sleep(POLL).await,
         }

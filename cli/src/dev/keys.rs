@@ -17,10 +17,7 @@ use super::token::{self, random};
 ///
 /// # Errors
 /// Returns an error if a file cannot be written or a token cannot be created.
-pub(super) async fn create(
-    plan: &Plan,
-    nodes: &[NodeProcess],
-) -> Result<Vec<PublicKey>, ExitError> {
+pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<PublicKey>, ExitError> {
     let list = plan.dir.join("public-keys");
     if let Ok(text) = fs::read_to_string(&list) {
         let keys = text.lines().map(str::parse);

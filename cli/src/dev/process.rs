@@ -36,14 +36,7 @@ pub struct NodeProcess {
 impl NodeProcess {
     /// Describes a node without starting it. `program` is `quorate`, `dir` has the `node.toml`.
     pub fn new(id: u64, program: &Path, dir: PathBuf, ports: Ports) -> Self {
-        Self {
-            id,
-            program: program.to_owned(),
-            dir,
-            ports,
-            environment: BTreeMap::new(),
-            child: None,
-        }
+        Self { id, program: program.to_owned(), dir, ports, environment: BTreeMap::new(), child: None }
     }
 
     /// Adds an environment variable, from the next start on.

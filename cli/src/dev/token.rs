@@ -34,27 +34,20 @@ const LABEL: &str = "quorate-dev";
 /// Returns an error if SoftHSM is not installed.
 pub(super) fn keystores(node: &NodeProcess) -> Result<String, ExitError> {
     let module = SOFTHSM.iter().map(PathBuf::from).find(|path| path.exists());
-    let module = module.ok_or_else(|| {
-        ExitError::failed("SoftHSM is not installed; install the package `softhsm2`")
-    })?;
+    let module = module.ok_or_else(|| ExitError::failed("SoftHSM is not installed; install the package `softhsm2`"))?;
     let token = format!(
         "module = {module:?}\ntoken = \"{LABEL}\"\npin_file = \"pin\"\n\
          environment = {{ SOFTHSM2_CONF = {:?} }}\n",
         conf(node)
     );
-    Ok(format!(
-        "\n[[keystore]]\nbackend = \"pkcs11\"\n{token}\n[[keystore]]\nbackend = \"sealed\"\n{token}"
-    ))
+    Ok(format!("\n[[keystore]]\nbackend = \"pkcs11\"\n{token}\n[[keystore]]\nbackend = \"sealed\"\n{token}"))
 }
 
 /// Creates the token of a node and imports the keys. Replaces what an interrupted run has left.
 ///
 /// # Errors
 /// Returns an error if SoftHSM fails or a file cannot be written.
-pub(super) async fn create(
-    node: &NodeProcess,
-    secrets: impl Iterator<Item = &SecretKey>,
-) -> Result<(), ExitError> {
+pub(super) async fn create(node: &NodeProcess, secrets: impl Iterator<Item = &SecretKey>) -> Result<(), ExitError> {
     let (tokens, sealed) = (node.dir.join("tokens"), node.data_dir().join("sealed"));
     for dir in [&tokens, &sealed] {
         if dir.exists() {
@@ -88,10 +81,7 @@ pub(super) async fn create(
             file.write(&sealed).map_err(ExitError::failed)?;
             continue;
         }
-        let name = KeyName {
-            id: Some(vec![curve.code()]),
-            label: Some(curve.to_string()),
-        };
+        let name = KeyName { id: Some(vec![curve.code()]), label: Some(curve.to_string()) };
         ceremony.import(secret, &name).await?;
     }
     Ok(())

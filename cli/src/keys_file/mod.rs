@@ -61,10 +61,7 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.unwrap_or_default().split('\n').count();
         let odd = input::odd_character(text, &error);
-        format!(
-            "line {line}: {}",
-            odd.unwrap_or_else(|| error.message().to_owned())
-        )
+        format!("line {line}: {}", odd.unwrap_or_else(|| error.message().to_owned()))
     })?;
     let mut seen = BTreeSet::new();
     all(file.key.into_iter().map(|raw| {
@@ -79,12 +76,7 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
 /// Returns the enrollment of a new key on these chains. A setting that `policy` leaves out has its
 /// default.
 pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enrollment {
-    Enrollment {
-        generation: 0,
-        public_key,
-        policy: policy.of_new_key(chains),
-        imports: Vec::new(),
-    }
+    Enrollment { generation: 0, public_key, policy: policy.of_new_key(chains), imports: Vec::new() }
 }
 
 fn check(raw: RawKey) -> Result<DeclaredKey, String> {
@@ -94,18 +86,14 @@ fn check(raw: RawKey) -> Result<DeclaredKey, String> {
     }))?;
     let chains = match (raw.any_chain_from, raw.chains.is_empty()) {
         (None, false) if raw.chains.values().any(|level| *level == Level::ZERO) => {
-            return Err(
-                "0 is not a first level; write chains = { NetX... = LEVEL } with a level above \
+            return Err("0 is not a first level; write chains = { NetX... = LEVEL } with a level above \
                  everything that was signed with the key"
-                    .into(),
-            );
+                .into());
         }
         (None, false) => Chains::Listed(highest(listed)),
         (Some(first_level), true) => Chains::Any { first_level },
         (None, true) => {
-            return Err(
-                "no chain; write chains = { NetX... = LEVEL }, the first level to sign".into(),
-            );
+            return Err("no chain; write chains = { NetX... = LEVEL }, the first level to sign".into());
         }
         (Some(_), false) => return Err("both chains and any_chain_from are set; remove one".into()),
     };
@@ -118,8 +106,5 @@ fn check(raw: RawKey) -> Result<DeclaredKey, String> {
         chains: None,
         authorized_keys: raw.authorized_keys,
     };
-    Ok(DeclaredKey {
-        enabled: raw.enabled.unwrap_or(true),
-        enrollment: enrollment(raw.public_key, chains, policy),
-    })
+    Ok(DeclaredKey { enabled: raw.enabled.unwrap_or(true), enrollment: enrollment(raw.public_key, chains, policy) })
 }

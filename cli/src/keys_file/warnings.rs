@@ -8,10 +8,7 @@ use tezos::{Curve, Kind, OperationName};
 use super::plan;
 
 /// Says which bakers would lose signatures after these commands, and not before.
-pub fn of<'a>(
-    now: &KeyReports,
-    commands: impl IntoIterator<Item = &'a OperatorCommand>,
-) -> Vec<String> {
+pub fn of<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorCommand>) -> Vec<String> {
     let all = |state: &State| {
         let enabled: Vec<_> = state.keys.values().filter(|key| key.enabled).collect();
         [
@@ -36,11 +33,11 @@ pub fn of<'a>(
 /// octez asks the companion key for a second signature if an attestation has DAL content. Without it, the whole
 /// attestation is lost. Only the chain knows which keys belong together, so this counts them.
 fn missing_companions(keys: &[&EnrolledKey]) -> Vec<String> {
-    let attest = keys.iter().copied().filter(|key| {
-        key.public_key.curve() == Curve::Bls12_381 && key.policy.kinds.contains(&Kind::Attestation)
-    });
-    let (companions, others): (Vec<_>, Vec<_>) =
-        attest.partition(|key| key.policy.role == KeyRole::Companion);
+    let attest = keys
+        .iter()
+        .copied()
+        .filter(|key| key.public_key.curve() == Curve::Bls12_381 && key.policy.kinds.contains(&Kind::Attestation));
+    let (companions, others): (Vec<_>, Vec<_>) = attest.partition(|key| key.policy.role == KeyRole::Companion);
     if companions.len() >= others.len() {
         return Vec::new();
     }
@@ -58,10 +55,7 @@ fn missing_companions(keys: &[&EnrolledKey]) -> Vec<String> {
 
 /// octez gets one list of authorized keys for all keys, and signs its requests with the first one in its wallet.
 fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
-    let (without, with): (Vec<_>, Vec<_>) = keys
-        .iter()
-        .copied()
-        .partition(|key| key.policy.authorized_keys.is_empty());
+    let (without, with): (Vec<_>, Vec<_>) = keys.iter().copied().partition(|key| key.policy.authorized_keys.is_empty());
     let Some(first) = with.first() else {
         return Vec::new();
     };
@@ -78,10 +72,7 @@ fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
         let mut clients = other.policy.authorized_keys.iter();
         clients.all(|client| one.policy.authorized_keys.contains(client))
     };
-    if !with
-        .iter()
-        .all(|key| has_all(key, first) && has_all(first, key))
-    {
+    if !with.iter().all(|key| has_all(key, first) && has_all(first, key)) {
         warnings.push(format!(
             "{} have different authorized keys. octez signs all requests with the first one in its wallet, so give \
              the same ones to all keys of one baker",
@@ -92,21 +83,17 @@ fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
 }
 
 fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
-    let half = keys.iter().filter(|key| {
-        key.policy.operations.contains(&OperationName::Ballot) == key.policy.ballots.is_empty()
-    });
+    let half = keys
+        .iter()
+        .filter(|key| key.policy.operations.contains(&OperationName::Ballot) == key.policy.ballots.is_empty());
     let advice = "it needs both `--operation ballot` and `--ballot yay,nay,pass`";
-    half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash()))
-        .collect()
+    half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash())).collect()
 }
 
 /// A share signs only consensus messages, and only for the keys in `bakers`.
 fn shared_keys(now: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
     let mut warnings = Vec::new();
-    for key in keys
-        .iter()
-        .filter(|key| now.is_shared(key.public_key.hash()))
-    {
+    for key in keys.iter().filter(|key| now.is_shared(key.public_key.hash())) {
         let (hash, policy) = (key.public_key.hash(), &key.policy);
         if policy.role == KeyRole::Baker || !policy.operations.is_empty() {
             warnings.push(format!(
@@ -126,10 +113,7 @@ fn shared_keys(now: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
 }
 
 fn dropped_chains(now: &KeyReports, state: &State) -> Vec<String> {
-    let active = now
-        .keys
-        .iter()
-        .flat_map(|key| key.active_chains.iter().map(move |chain| (key, *chain)));
+    let active = now.keys.iter().flat_map(|key| key.active_chains.iter().map(move |chain| (key, *chain)));
     let dropped = active.filter_map(|(report, chain)| {
         let key = report.public_key_hash;
         let level = report.enrolled.as_ref()?.policy.chains.first_level(chain)?;

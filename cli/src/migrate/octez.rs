@@ -27,10 +27,7 @@ pub const FILES: [(&str, Kind); 5] = [
 /// Returns the kind of the watermarks in a file of octez-signer.
 #[must_use]
 pub fn kind_of(name: &str) -> Option<Kind> {
-    FILES
-        .iter()
-        .find(|(file, _)| *file == name)
-        .map(|(_, kind)| *kind)
+    FILES.iter().find(|(file, _)| *file == name).map(|(_, kind)| *kind)
 }
 
 /// Reads the watermarks of one file.
@@ -40,17 +37,15 @@ pub fn kind_of(name: &str) -> Option<Kind> {
 pub fn watermarks(file: &str, kind: Kind, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::Octez;
     let entries = entries::<LevelAndRound>(file, signer, text)?.into_iter();
-    let watermarks = entries.map(
-        |(chain, key, LevelAndRound { level, round })| ForeignWatermark {
-            file: file.to_owned(),
-            signer,
-            key,
-            chain,
-            kind: Ok(kind),
-            level,
-            round,
-        },
-    );
+    let watermarks = entries.map(|(chain, key, LevelAndRound { level, round })| ForeignWatermark {
+        file: file.to_owned(),
+        signer,
+        key,
+        chain,
+        kind: Ok(kind),
+        level,
+        round,
+    });
     Ok(watermarks.collect())
 }
 
@@ -119,16 +114,8 @@ fn watermarks_of(key: &ExportedKey, kind: Kind) -> Vec<WatermarkReport> {
     all_chains.into_iter().filter_map(on_chain).collect()
 }
 
-fn put(
-    tree: &mut Tree,
-    file: &str,
-    key: PublicKeyHash,
-    watermark: &WatermarkReport,
-) -> Result<(), String> {
-    let ours = (
-        i64::from(watermark.level.get()),
-        i64::from(watermark.round.get()),
-    );
+fn put(tree: &mut Tree, file: &str, key: PublicKeyHash, watermark: &WatermarkReport) -> Result<(), String> {
+    let ours = (i64::from(watermark.level.get()), i64::from(watermark.round.get()));
     let (chain, key) = (watermark.chain.to_string(), key.to_string());
     let keys = tree.entry(chain.clone()).or_default();
     if let Some(there) = keys.get(&key) {
@@ -138,10 +125,7 @@ fn put(
             not_understood(file, SourceSigner::Octez, what)
         })?;
         // Without a round, octez-signer counts the whole level as signed.
-        let theirs = (
-            level,
-            number("round").unwrap_or_else(|| Round::MAX.get().into()),
-        );
+        let theirs = (level, number("round").unwrap_or_else(|| Round::MAX.get().into()));
         if theirs > ours {
             let ours = watermark.level;
             return Err(format!(

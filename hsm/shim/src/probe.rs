@@ -84,11 +84,7 @@ impl Probe {
             "login" => session()?.login(UserType::User, Some(&AuthPin::new("1234".into())))?,
             "mistype" => session()?.login(UserType::User, Some(&AuthPin::new("4321".into())))?,
             "generate" => {
-                let public = [
-                    Attribute::Token(false),
-                    Attribute::Verify(true),
-                    Attribute::EcParams(P256.to_vec()),
-                ];
+                let public = [Attribute::Token(false), Attribute::Verify(true), Attribute::EcParams(P256.to_vec())];
                 let private = [Attribute::Token(false), Attribute::Sign(true)];
                 let mechanism = Mechanism::EccKeyPairGen;
                 self.keys = Some(session()?.generate_key_pair(&mechanism, &public, &private)?);

@@ -18,10 +18,7 @@ use super::login::log_in;
 use super::process::Process;
 use super::{LaunchConfig, SharedPinStore, TokenConfig, softhsm};
 use crate::protocol::HsmRequest;
-use crate::{
-    CopyRequest, FoundKey, HsmError, HsmErrorKind, KeyName, NewKey, Pin, SealingMechanism, Token,
-    WrappedKey,
-};
+use crate::{CopyRequest, FoundKey, HsmError, HsmErrorKind, KeyName, NewKey, Pin, SealingMechanism, Token, WrappedKey};
 
 /// How long a token may take for one step. A small one takes many seconds to generate an RSA key.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -53,18 +50,14 @@ pub async fn initialize(
     so_pin: &Pin,
     pin: &Pin,
 ) -> Result<Token, HsmError> {
-    let length = u8::try_from(so_pin.as_bytes().len()).map_err(|_long| {
-        HsmError::unusable("the PIN of the security officer has more than 255 bytes")
-    })?;
+    let length = u8::try_from(so_pin.as_bytes().len())
+        .map_err(|_long| HsmError::unusable("the PIN of the security officer has more than 255 bytes"))?;
     let mut pins = Zeroizing::new(Vec::with_capacity(512));
     pins.push(length);
     pins.extend_from_slice(so_pin.as_bytes());
     pins.extend_from_slice(pin.as_bytes());
     let process = Process::start(launch).await?;
-    let request = HsmRequest::Initialize {
-        module: module.to_owned(),
-        label: label.to_owned(),
-    };
+    let request = HsmRequest::Initialize { module: module.to_owned(), label: label.to_owned() };
     let token = process.call(request, &pins, TIMEOUT).await?;
     process.kill();
     softhsm::sync(launch, &token)?;
@@ -78,12 +71,7 @@ impl Ceremony {
     /// Returns an error if the token is missing or the login fails. A rejected PIN is stored first.
     pub async fn open(config: TokenConfig, pins: SharedPinStore) -> Result<Self, HsmError> {
         let (process, token) = connect(&config, &pins).await?;
-        Ok(Self {
-            config,
-            pins,
-            process,
-            token,
-        })
+        Ok(Self { config, pins, process, token })
     }
 
     /// Returns the token.
@@ -104,17 +92,8 @@ impl Ceremony {
     ///
     /// # Errors
     /// Returns an error if the name is taken, or the token has no keys on this curve.
-    pub async fn generate(
-        &mut self,
-        curve: Curve,
-        name: &KeyName,
-        copyable: bool,
-    ) -> Result<NewKey, HsmError> {
-        let request = |id| HsmRequest::Generate {
-            curve,
-            name: name.or_id(id),
-            copyable,
-        };
+    pub async fn generate(&mut self, curve: Curve, name: &KeyName, copyable: bool) -> Result<NewKey, HsmError> {
+        let request = |id| HsmRequest::Generate { curve, name: name.or_id(id), copyable };
         self.create(request, &[]).await
     }
 
@@ -126,11 +105,7 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if another key has the name, or the token does not accept the key.
     pub async fn import(&mut self, secret: &SecretKey, name: &KeyName) -> Result<NewKey, HsmError> {
-        let request = |id| HsmRequest::Import {
-            public_key: secret.public_key().clone(),
-            id,
-            name: name.clone(),
-        };
+        let request = |id| HsmRequest::Import { public_key: secret.public_key().clone(), id, name: name.clone() };
         self.create(request, secret.to_raw().as_slice()).await
     }
 
@@ -139,9 +114,7 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if the token cannot generate RSA keys.
     pub async fn request(&mut self) -> Result<CopyRequest, HsmError> {
-        let request = self
-            .change(|id| HsmRequest::RequestCopy { id }, &[])
-            .await?;
+        let request = self.change(|id| HsmRequest::RequestCopy { id }, &[]).await?;
         softhsm::sync(&self.config.launch, &self.token)?;
         Ok(request)
     }
@@ -150,11 +123,7 @@ impl Ceremony {
     ///
     /// # Errors
     /// Returns an error if the key is not copyable, or the token cannot wrap it.
-    pub async fn send(
-        &mut self,
-        request: CopyRequest,
-        name: &KeyName,
-    ) -> Result<WrappedKey, HsmError> {
+    pub async fn send(&mut self, request: CopyRequest, name: &KeyName) -> Result<WrappedKey, HsmError> {
         let name = name.clone();
         self.call(HsmRequest::Wrap { request, name }, &[]).await
     }
@@ -164,24 +133,16 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if this token has no such request, the key was changed on its way, or the
     /// name is taken.
-    pub async fn receive(
-        &mut self,
-        wrapped: WrappedKey,
-        name: &KeyName,
-    ) -> Result<NewKey, HsmError> {
-        let request = |id| HsmRequest::Unwrap {
-            wrapped: Box::new(wrapped.clone()),
-            name: name.or_id(id),
-        };
+    pub async fn receive(&mut self, wrapped: WrappedKey, name: &KeyName) -> Result<NewKey, HsmError> {
+        let request = |id| HsmRequest::Unwrap { wrapped: Box::new(wrapped.clone()), name: name.or_id(id) };
         let new = self.create(request, &[]).await?;
         // The request is deleted last, because each new try needs it.
         let fingerprint = wrapped.request;
         let closed = self.call_alone::<()>(HsmRequest::CloseCopy { fingerprint }, &[]);
         closed.await.map_err(|error| {
             let name = &new.name;
-            let what = format!(
-                "the {name} is stored, but its copy request may be left ({error}); run `quorate key reload`"
-            );
+            let what =
+                format!("the {name} is stored, but its copy request may be left ({error}); run `quorate key reload`");
             HsmError { what, ..error }
         })?;
         softhsm::sync(&self.config.launch, &self.token)?;
@@ -193,18 +154,14 @@ impl Ceremony {
     /// # Errors
     /// Returns an error if there is no such key, or the token cannot lock it.
     pub async fn lock(&mut self, name: &KeyName) -> Result<NewKey, HsmError> {
-        self.create(|_id| HsmRequest::Lock { name: name.clone() }, &[])
-            .await
+        self.create(|_id| HsmRequest::Lock { name: name.clone() }, &[]).await
     }
 
     /// Returns the mechanism of the sealing key with this label, if the token has one.
     ///
     /// # Errors
     /// Returns an error if the token fails.
-    pub async fn sealing_mechanism(
-        &self,
-        label: &str,
-    ) -> Result<Option<SealingMechanism>, HsmError> {
+    pub async fn sealing_mechanism(&self, label: &str) -> Result<Option<SealingMechanism>, HsmError> {
         let label = label.to_owned();
         self.call(HsmRequest::FindSealingKey { label }, &[]).await
     }
@@ -230,12 +187,7 @@ impl Ceremony {
     ///
     /// # Errors
     /// Returns an error if there is no such key, or it could leave the token.
-    pub async fn seal(
-        &self,
-        label: &str,
-        bound_to: &str,
-        secret: &[u8],
-    ) -> Result<Vec<u8>, HsmError> {
+    pub async fn seal(&self, label: &str, bound_to: &str, secret: &[u8]) -> Result<Vec<u8>, HsmError> {
         let (label, bound_to) = (label.to_owned(), bound_to.to_owned());
         let request = HsmRequest::Seal { label, bound_to };
         let (_, sealed) = self.process.send(request, secret, TIMEOUT, None).await?;
@@ -249,12 +201,7 @@ impl Ceremony {
     /// # Errors
     /// Returns [`HsmErrorKind::Unusable`] if another token sealed it, `bound_to` differs, or it is
     /// damaged.
-    pub async fn unseal(
-        &self,
-        label: &str,
-        bound_to: &str,
-        sealed: &[u8],
-    ) -> Result<Zeroizing<Vec<u8>>, HsmError> {
+    pub async fn unseal(&self, label: &str, bound_to: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, HsmError> {
         let (label, bound_to) = (label.to_owned(), bound_to.to_owned());
         let request = HsmRequest::Unseal { label, bound_to };
         // It creates nothing, so it takes no longer than connecting.
@@ -263,31 +210,22 @@ impl Ceremony {
         Ok(secret)
     }
 
-    async fn call<T: DeserializeOwned>(
-        &self,
-        request: HsmRequest,
-        secret: &[u8],
-    ) -> Result<T, HsmError> {
+    async fn call<T: DeserializeOwned>(&self, request: HsmRequest, secret: &[u8]) -> Result<T, HsmError> {
         self.process.call(request, secret, TIMEOUT).await
     }
 
     /// Creates or changes a key, and reads it back in a new process: SoftHSM's files count, not the
     /// memory of the process that wrote them.
-    async fn create(
-        &mut self,
-        request: impl Fn(Vec<u8>) -> HsmRequest,
-        secret: &[u8],
-    ) -> Result<NewKey, HsmError> {
+    async fn create(&mut self, request: impl Fn(Vec<u8>) -> HsmRequest, secret: &[u8]) -> Result<NewKey, HsmError> {
         let new: NewKey = self.change(request, secret).await?;
         self.restart().await?;
         let found = self.find(vec![new.name.clone()]).await?;
         match found.into_iter().next().map(|found| found.key) {
             Some(Ok(key)) if key == new.public_key => Ok(new),
             Some(Err(error)) => Err(error.context(format!("reading back the new {}", new.name))),
-            Some(Ok(_)) | None => Err(HsmError::unusable(format!(
-                "the token has a different key as the new {}",
-                new.name
-            ))),
+            Some(Ok(_)) | None => {
+                Err(HsmError::unusable(format!("the token has a different key as the new {}", new.name)))
+            }
         }
     }
 
@@ -307,10 +245,7 @@ impl Ceremony {
 }
 
 /// Starts a process that has found the token and logged in.
-async fn connect(
-    config: &TokenConfig,
-    pins: &SharedPinStore,
-) -> Result<(Process, Token), HsmError> {
+async fn connect(config: &TokenConfig, pins: &SharedPinStore) -> Result<(Process, Token), HsmError> {
     let mut attempts = 1;
     loop {
         match load(config, pins).await {

@@ -67,12 +67,7 @@ impl Process {
         tokio::spawn(write_frames(write, frames));
         let reading = read_responses(read, exit, Arc::clone(&pending), Arc::clone(&pidfd));
         tokio::spawn(reading);
-        Ok(Self {
-            out,
-            pending,
-            next: AtomicU64::new(0),
-            pidfd,
-        })
+        Ok(Self { out, pending, next: AtomicU64::new(0), pidfd })
     }
 
     /// Sends a request, and returns the JSON part of the response.
@@ -106,12 +101,7 @@ impl Process {
         let frame = protocol::encode(&(number, request), secret);
         let frame = frame.map_err(socket_error)?;
         let (sender, response) = oneshot::channel();
-        let sent = PendingRequest {
-            deadline,
-            late: late.clone(),
-            sender,
-            _permit: permit,
-        };
+        let sent = PendingRequest { deadline, late: late.clone(), sender, _permit: permit };
         match &mut *self.pending.lock() {
             Ok(requests) => drop(requests.insert(number, sent)),
             Err(ended) => return Err(ended.clone()),
@@ -207,8 +197,7 @@ async fn read_response(read: &mut OwnedReadHalf) -> io::Result<(NumberedResponse
     let (mut json, mut secret) = (vec![0; json], Zeroizing::new(vec![0; secret]));
     read.read_exact(&mut json).await?;
     read.read_exact(&mut secret).await?;
-    let response = serde_json::from_slice(&json)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let response = serde_json::from_slice(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok((response, secret))
 }
 

@@ -65,9 +65,8 @@ pub fn softhsm_files(token_dir: &Path, token: &Token) -> io::Result<Vec<PathBuf>
     let device = fs::metadata(&own).map_err(at(&own))?.dev();
     let parents = own.ancestors().skip(1);
     // Directories on another disk, or that we cannot open, existed before.
-    let parents = parents.take_while(|dir| {
-        fs::metadata(dir).is_ok_and(|dir| dir.dev() == device) && File::open(dir).is_ok()
-    });
+    let parents =
+        parents.take_while(|dir| fs::metadata(dir).is_ok_and(|dir| dir.dev() == device) && File::open(dir).is_ok());
     paths.extend(parents.map(Path::to_owned));
     Ok(paths)
 }
@@ -97,10 +96,7 @@ fn token_dir(launch: &LaunchConfig) -> io::Result<PathBuf> {
         file.exists().then_some(file)
     };
     let file = launch.set.get(VARIABLE).map(PathBuf::from);
-    let file = file
-        .or_else(inherited)
-        .or_else(of_user)
-        .unwrap_or_else(|| PathBuf::from("/etc/softhsm/softhsm2.conf"));
+    let file = file.or_else(inherited).or_else(of_user).unwrap_or_else(|| PathBuf::from("/etc/softhsm/softhsm2.conf"));
     let text = fs::read_to_string(&file).map_err(at(&file))?;
     let dir = text.lines().find_map(|line| {
         let (name, value) = line.split_once('=')?;

@@ -31,11 +31,7 @@ async fn an_imported_secret_is_in_no_file_r32() {
         for file in tokens.files() {
             let bytes = std::fs::read(&file).unwrap();
             let raw = secret.to_raw();
-            assert!(
-                !bytes.windows(32).any(|window| window == raw.as_slice()),
-                "{} holds the secret",
-                file.display()
-            );
+            assert!(!bytes.windows(32).any(|window| window == raw.as_slice()), "{} holds the secret", file.display());
         }
     }
 }

@@ -51,17 +51,8 @@ async fn no_pin_is_tried_before_a_late_token_appears_r28() {
 async fn the_error_of_a_missing_token_is_reported_once_r28() {
     let Some(token) = Token::new() else { return };
     // Each attempt takes longer than the grace period.
-    token.faults.add(
-        "slow",
-        &FaultRule::new("C_GetSlotList", FaultAction::DelayMs(400)),
-    );
-    token.faults.add(
-        "absent",
-        &FaultRule::new(
-            "C_GetTokenInfo",
-            FaultAction::Return("CKR_DEVICE_REMOVED".into()),
-        ),
-    );
+    token.faults.add("slow", &FaultRule::new("C_GetSlotList", FaultAction::DelayMs(400)));
+    token.faults.add("absent", &FaultRule::new("C_GetTokenInfo", FaultAction::Return("CKR_DEVICE_REMOVED".into())));
     let module = token.start_with(token.patient());
     failed(&module, "was not found").await;
     let mut status = module.status();
@@ -79,11 +70,7 @@ async fn a_signature_that_hangs_fails_in_time_r30() {
     token.once("C_Sign", FaultAction::DelayMs(60_000));
     let asked = Instant::now();
     let late = signed(&module, key).await.unwrap_err();
-    assert!(
-        asked.elapsed() < SIGN + Duration::from_secs(5),
-        "{:?}",
-        asked.elapsed()
-    );
+    assert!(asked.elapsed() < SIGN + Duration::from_secs(5), "{:?}", asked.elapsed());
     assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
     signs_again(&module, key).await;
     eventually("a new process", || token.processes() >= 2).await;
@@ -96,10 +83,7 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
     // All four hang before the first of them is late.
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
-    token.faults.add(
-        "C_Sign",
-        &FaultRule::new("C_Sign", FaultAction::Hang).times(4),
-    );
+    token.faults.add("C_Sign", &FaultRule::new("C_Sign", FaultAction::Hang).times(4));
     for used in 1..=4 {
         let gone = signed(&module, key);
         tokio::select! {
@@ -114,12 +98,7 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
-    for function in [
-        "C_Initialize",
-        "C_Login",
-        "C_FindObjectsInit",
-        "C_CloseSession",
-    ] {
+    for function in ["C_Initialize", "C_Login", "C_FindObjectsInit", "C_CloseSession"] {
         let Some(token) = Token::new() else { return };
         let module = token.ready().await;
         let key = key(&module, Curve::P256);
@@ -180,18 +159,12 @@ async fn a_module_that_always_crashes_restarts_with_pauses_r28() {
     let Some(token) = Token::new() else { return };
     let module = token.ready().await;
     let key = key(&module, Curve::P256);
-    token
-        .faults
-        .add("crash", &FaultRule::new("C_Sign", FaultAction::Crash));
+    token.faults.add("crash", &FaultRule::new("C_Sign", FaultAction::Crash));
     signed(&module, key).await.unwrap_err();
     failed(&module, "ended").await;
     let (begun, before) = (Instant::now(), token.processes());
     eventually("three more tries", || token.processes() >= before + 3).await;
-    assert!(
-        begun.elapsed() > Duration::from_millis(500),
-        "{:?}",
-        begun.elapsed()
-    );
+    assert!(begun.elapsed() > Duration::from_millis(500), "{:?}", begun.elapsed());
     token.faults.remove("crash");
     works(&module).await;
     signs_again(&module, key).await;

@@ -37,9 +37,7 @@ async fn parent() {
     works(&module).await;
     let key = key(&module, Curve::P256);
     if hangs > 0 {
-        token
-            .faults
-            .add("hang", &FaultRule::new("C_Sign", FaultAction::Hang));
+        token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang));
     }
     for _ in 0..hangs {
         let module = Arc::clone(&module);
@@ -73,9 +71,7 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
         assert!(runs(child));
         parent.kill().unwrap();
         parent.wait().unwrap();
-        eventually_within(Duration::from_secs(1), "the end of the child", || {
-            !runs(child)
-        });
+        eventually_within(Duration::from_secs(1), "the end of the child", || !runs(child));
     }
 }
 
@@ -83,10 +79,7 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
 async fn a_process_ends_with_its_module() {
     let Some(token) = Token::new() else { return };
     let module = token.ready_patient().await;
-    token.faults.add(
-        "hang",
-        &FaultRule::new("C_GetSessionInfo", FaultAction::Hang),
-    );
+    token.faults.add("hang", &FaultRule::new("C_GetSessionInfo", FaultAction::Hang));
     eventually("a hang", || token.faults.used("hang") >= 1).await;
     let child = token.pid();
     drop(module);
@@ -112,10 +105,7 @@ async fn requests_that_lose_their_process_share_the_next_one_r28() {
     let Some(token) = Token::new() else { return };
     let module = Arc::new(token.ready_patient().await);
     let key = key(&module, Curve::P256);
-    token.faults.add(
-        "hang",
-        &FaultRule::new("C_Sign", FaultAction::Hang).times(4),
-    );
+    token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang).times(4));
     let all: Vec<_> = (0..4)
         .map(|_| {
             let module = Arc::clone(&module);
@@ -171,20 +161,13 @@ async fn a_process_with_invalid_responses_is_reported_and_killed() {
     }
     let mut config = token.config();
     config.launch.program = "/nonexistent/quorate".into();
-    failed(
-        &token.start_with(config),
-        "cannot start /nonexistent/quorate",
-    )
-    .await;
+    failed(&token.start_with(config), "cannot start /nonexistent/quorate").await;
 }
 
 /// Returns whether a process runs. A zombie does not.
 fn runs(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat
-        .rsplit(')')
-        .next()
-        .and_then(|rest| rest.trim().chars().next());
+    let state = stat.rsplit(')').next().and_then(|rest| rest.trim().chars().next());
     state.is_some_and(|state| state != 'Z' && state != 'X')
 }
 

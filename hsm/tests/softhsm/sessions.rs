@@ -77,14 +77,9 @@ async fn a_request_is_signed_if_reconnecting_fails_once_r28() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Ed25519);
     for lost in ["CKR_SESSION_HANDLE_INVALID", "CKR_DEVICE_ERROR"] {
-        for function in [
-            "C_GetTokenInfo",
-            "C_OpenSession",
-            "C_Login",
-            "C_FindObjectsInit",
-            "C_GetAttributeValue",
-            "C_SignInit",
-        ] {
+        for function in
+            ["C_GetTokenInfo", "C_OpenSession", "C_Login", "C_FindObjectsInit", "C_GetAttributeValue", "C_SignInit"]
+        {
             for code in OF_THE_SESSION.iter().chain(&OF_THE_DEVICE) {
                 token.once(function, FaultAction::Return((*code).into()));
                 token.once("C_Sign", FaultAction::Return(lost.into()));
@@ -144,11 +139,7 @@ async fn signing_again_after_an_error_returns_one_signature_r31() {
         signed(&module, key).await.unwrap();
         assert_eq!(token.faults.used("C_Sign"), 1);
     }
-    let ambiguous = token
-        .faults
-        .log()
-        .into_iter()
-        .filter(|call| call.after.is_some());
+    let ambiguous = token.faults.log().into_iter().filter(|call| call.after.is_some());
     assert_eq!(ambiguous.count(), 2);
 }
 
@@ -158,10 +149,7 @@ async fn an_idle_module_notices_a_lost_login_r28() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::P256);
     let logins = token.faults.calls("C_Login");
-    token.once(
-        "C_GetSessionInfo",
-        FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()),
-    );
+    token.once("C_GetSessionInfo", FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()));
     eventually("another login", || token.faults.calls("C_Login") > logins).await;
     signs_again(&module, key).await;
     assert_eq!(token.processes(), 1);
@@ -172,9 +160,7 @@ async fn a_request_for_a_missing_key_disturbs_nothing() {
     let Some(token) = Token::new() else { return };
     let module = token.ready_patient().await;
     let other = tezos::SecretKey::generate(Curve::P256).unwrap();
-    let error = signed(&module, other.public_key().hash())
-        .await
-        .unwrap_err();
+    let error = signed(&module, other.public_key().hash()).await.unwrap_err();
     assert_eq!(error.kind, hsm::HsmErrorKind::Unusable);
     signed(&module, key(&module, Curve::P256)).await.unwrap();
     assert_eq!((token.faults.calls("C_Login"), token.processes()), (1, 1));
@@ -219,22 +205,13 @@ async fn a_refresh_fails_no_request() {
         reported_only_if_slow(&module, &mut status, took).await;
         // A request survives only as many refreshes as it has tries.
         let before = so_far();
-        eventually("the end of each request", || {
-            so_far()
-                .iter()
-                .zip(before)
-                .all(|(now, before)| *now > before)
-        })
-        .await;
+        eventually("the end of each request", || so_far().iter().zip(before).all(|(now, before)| *now > before)).await;
     }
     looking.store(false, Ordering::Relaxed);
     for one in all {
         let refusals = one.await.unwrap();
         // A new request fails immediately after an error was reported.
-        assert!(
-            refusals.is_empty() || slowest >= GRACE,
-            "{slowest:?}: {refusals:?}"
-        );
+        assert!(refusals.is_empty() || slowest >= GRACE, "{slowest:?}: {refusals:?}");
     }
     assert!(token.faults.calls("C_Login") >= 6);
     assert!(token.processes() >= 6, "some modules list keys only once");
@@ -242,11 +219,7 @@ async fn a_refresh_fails_no_request() {
 
 /// Checks that the status changed only if reconnecting took longer than the grace period, as it may
 /// on a slow machine.
-async fn reported_only_if_slow(
-    module: &Module,
-    status: &mut watch::Receiver<ModuleStatus>,
-    took: Duration,
-) {
+async fn reported_only_if_slow(module: &Module, status: &mut watch::Receiver<ModuleStatus>, took: Duration) {
     if status.has_changed().unwrap() {
         assert!(took >= GRACE, "{took:?}: {:?}", status.borrow());
         works(module).await;

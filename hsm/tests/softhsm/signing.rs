@@ -6,9 +6,7 @@ use std::time::{Duration, Instant};
 use shim_faults::{FaultAction, FaultRule};
 use tezos::Curve;
 
-use crate::token::{
-    CURVES, PATIENCE, SIGN, Token, eventually, key, retry, signed, signs_again, until, works,
-};
+use crate::token::{CURVES, PATIENCE, SIGN, Token, eventually, key, retry, signed, signs_again, until, works};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_curves_sign_with_a_low_s() {
@@ -60,10 +58,7 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
 async fn keys_with_invalid_signatures_are_rejected_r29() {
     let Some(token) = Token::new() else { return };
     let module = token.ready_patient().await;
-    token.faults.add(
-        "wrong",
-        &FaultRule::new("C_Sign", FaultAction::WrongSignature),
-    );
+    token.faults.add("wrong", &FaultRule::new("C_Sign", FaultAction::WrongSignature));
     module.report_bad_signature(key(&module, Curve::P256));
     let status = until(&module, "rejected keys", |now| now.rejected.len() == 3).await;
     assert!(status.keys.is_empty(), "{status:?}");
@@ -88,11 +83,7 @@ async fn four_sessions_sign_64_simultaneous_requests() {
         one.await.unwrap();
     }
     assert_eq!(token.processes(), 1);
-    assert_eq!(
-        token.faults.calls("C_OpenSession"),
-        before,
-        "no session beside the four"
-    );
+    assert_eq!(token.faults.calls("C_OpenSession"), before, "no session beside the four");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,10 +95,7 @@ async fn a_slow_module_is_not_replaced_r30() {
     works(&module).await;
     let key = key(&module, Curve::P256);
     // Four at the same time, one second each: most of 24 requests exceed their three seconds.
-    token.faults.add(
-        "slow",
-        &FaultRule::new("C_Sign", FaultAction::DelayMs(1_000)),
-    );
+    token.faults.add("slow", &FaultRule::new("C_Sign", FaultAction::DelayMs(1_000)));
     let all: Vec<_> = (0..24)
         .map(|_| {
             let module = std::sync::Arc::clone(&module);

@@ -24,8 +24,7 @@ mod waiting;
 use hsm::KeyName;
 use shim_faults::FaultAction;
 use shim_faults::FaultAction::{
-    GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return,
-    WrongClock,
+    GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return, WrongClock,
 };
 use test_kit::skip;
 use tezos::Curve;
@@ -33,7 +32,8 @@ use tezos::Curve;
 use device::Device;
 
 /// What SoftHSM can do.
-const MOST: &str = "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
+const MOST: &str =
+    "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
 
 /// Tries everything with a token. It must be able to do what `expected` lists; a newer version may do more.
 async fn check(name: &str, device: Option<Device>, expected: &str) {
@@ -43,10 +43,7 @@ async fn check(name: &str, device: Option<Device>, expected: &str) {
     let can = trial::create_keys(&device, name).await;
     println!("{name} can: {}", can.join(" "));
     for ability in expected.split_whitespace() {
-        assert!(
-            can.iter().any(|can| can.starts_with(ability)),
-            "{name} cannot {ability}"
-        );
+        assert!(can.iter().any(|can| can.starts_with(ability)), "{name} cannot {ability}");
     }
     trial::outages(&device, name).await;
     trial::wrong_pin(&device).await;
@@ -69,12 +66,7 @@ async fn your_own_token_or_softhsm_works_r28() {
 
 #[tokio::test]
 async fn kryoptic_works_r28() {
-    check(
-        "kryoptic",
-        device::kryoptic().await,
-        "generate-tz3 import-tz3 seal-AesGcm",
-    )
-    .await;
+    check("kryoptic", device::kryoptic().await, "generate-tz3 import-tz3 seal-AesGcm").await;
 }
 
 #[tokio::test]
@@ -97,19 +89,11 @@ async fn nss_works_with_and_without_a_login_r28() {
 #[tokio::test]
 async fn tokens_with_the_habits_of_other_hsms_work_r28() {
     let failed = "CKR_FUNCTION_FAILED".into();
-    let cloud = like([
-        ("C_OpenSession", RefuseReadOnly(failed)),
-        ("C_EncryptInit", GenerateVector),
-    ])
-    .await;
+    let cloud = like([("C_OpenSession", RefuseReadOnly(failed)), ("C_EncryptInit", GenerateVector)]).await;
     let search = RefuseKeyType("CKK_EC_EDWARDS".into(), "CKR_TEMPLATE_INCONSISTENT".into());
     let usb = like([("C_FindObjectsInit", search)]).await;
     let network = like([("C_FindObjectsInit", IgnoreKeyType)]).await;
-    let odd = like([
-        ("C_GetTokenInfo", WrongClock),
-        ("C_GenerateRandom", Return(failed)),
-    ])
-    .await;
+    let odd = like([("C_GetTokenInfo", WrongClock), ("C_GenerateRandom", Return(failed))]).await;
     tokio::join!(
         check("like CloudHSM", cloud, MOST),
         check("like YubiHSM 2", usb, MOST),
@@ -124,16 +108,8 @@ async fn a_token_that_can_only_sign_works_r28() {
     let device = device::softhsm().await;
     if let Some(device) = &device {
         let mut token = trial::open(device).await;
-        token
-            .generate(Curve::P256, &KeyName::default(), false)
-            .await
-            .unwrap();
+        token.generate(Curve::P256, &KeyName::default(), false).await.unwrap();
     }
     let refuse = RefuseReadWrite("CKR_TOKEN_WRITE_PROTECTED".into());
-    check(
-        "read-only",
-        device.map(|device| device.habit("C_OpenSession", refuse)),
-        "",
-    )
-    .await;
+    check("read-only", device.map(|device| device.habit("C_OpenSession", refuse)), "").await;
 }

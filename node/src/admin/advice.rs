@@ -29,9 +29,7 @@ impl Status {
             false => format!("n{}", node.id),
         };
         let voters = self.nodes.iter().filter(|node| node.votes);
-        voters
-            .filter_map(|node| Some((name(node), node.address.rsplit_once(':')?.0)))
-            .collect()
+        voters.filter_map(|node| Some((name(node), node.address.rsplit_once(':')?.0))).collect()
     }
 
     /// Returns the id of the node with this name, address or id. An id need not be a member any more.
@@ -40,10 +38,7 @@ impl Status {
     /// Returns an error if no node fits, or several.
     pub fn find(&self, text: &str) -> Result<u64, ExitError> {
         let mut found = self.nodes.iter().filter(|node| {
-            let host = node
-                .address
-                .rsplit_once(':')
-                .map(|(host, _)| host.trim_matches(['[', ']']));
+            let host = node.address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
             node.name.eq_ignore_ascii_case(text) || node.address == text || host == Some(text)
         });
         let what = match (text.parse(), found.next(), found.next()) {
@@ -51,10 +46,7 @@ impl Status {
             (_, None, _) => "is not the id of a node, nor its name or address",
             _ => "stands for several nodes, so use an id",
         };
-        Err(ExitError::new(
-            Exit::Config,
-            format!("{text:?} {what}; see `quorate cluster status`"),
-        ))
+        Err(ExitError::new(Exit::Config, format!("{text:?} {what}; see `quorate cluster status`")))
     }
 
     /// Returns the number of enabled keys that no responding node can sign with.
@@ -70,15 +62,9 @@ impl Status {
         let bad = |title, reason| Some(Signing::new(Outlook::Bad, title, reason));
         if let Some(key) = self.keys.iter().find(|key| key.other_signer.is_some()) {
             // While that cluster runs, the advice must not enable the key.
-            let rival = self
-                .rivals
-                .iter()
-                .find(|it| it.key == key.key && it.verdict == Verdict::Elsewhere);
+            let rival = self.rivals.iter().find(|it| it.key == key.key && it.verdict == Verdict::Elsewhere);
             let reason = rival.map(|rival| format!("it is disabled here, because {rival}"));
-            return bad(
-                "another signer uses your key",
-                reason.or_else(|| key.problem.clone())?,
-            );
+            return bad("another signer uses your key", reason.or_else(|| key.problem.clone())?);
         }
         if let Some(rival) = self.rivals.iter().find(|rival| rival.is_dangerous()) {
             return bad("another cluster has your key", rival.to_string());
@@ -90,24 +76,15 @@ impl Status {
     /// Says what to do about the first rivals. A key that has moved to another cluster is no problem while
     /// this one has others. The first line of the status is not repeated.
     pub fn rival_warnings(&self) -> Vec<String> {
-        let rivals = self
-            .rivals
-            .iter()
-            .filter(|rival| self.has_no_key() || rival.verdict >= Verdict::Warn);
+        let rivals = self.rivals.iter().filter(|rival| self.has_no_key() || rival.verdict >= Verdict::Warn);
         let texts = rivals.take(RIVALS_SHOWN).map(ToString::to_string);
-        texts
-            .filter(|text| !self.signing.reason.contains(text))
-            .collect()
+        texts.filter(|text| !self.signing.reason.contains(text)).collect()
     }
 
     /// Returns the rival that has the key instead, if this cluster has no enabled one.
     pub fn rival_instead(&self) -> Option<&Rival> {
-        let is_ours =
-            |rival: &&Rival| self.keys.is_empty() || self.keys.iter().any(|it| it.key == rival.key);
-        self.rivals
-            .iter()
-            .find(is_ours)
-            .filter(|_| self.has_no_key())
+        let is_ours = |rival: &&Rival| self.keys.is_empty() || self.keys.iter().any(|it| it.key == rival.key);
+        self.rivals.iter().find(is_ours).filter(|_| self.has_no_key())
     }
 
     /// Returns whether this cluster has no enabled key, because another one signs instead.
@@ -145,8 +122,7 @@ impl Status {
             if let Some(next) = self.other_version_next() {
                 return bad(here, next);
             }
-            let reason =
-                "it reaches no majority of the nodes; start the others, and check the network";
+            let reason = "it reaches no majority of the nodes; start the others, and check the network";
             return bad(here, reason.to_owned());
         }
         if self.leader.is_none() {
@@ -156,9 +132,7 @@ impl Status {
         let keys = self.nodes.iter().flat_map(|node| node.can_sign.keys());
         let keys: BTreeSet<_> = keys.collect();
         let cannot = !keys.is_empty() && self.keys_without_signer() == keys.len();
-        cannot
-            .then(|| self.summary())
-            .and_then(|reason| bad(none, reason))
+        cannot.then(|| self.summary()).and_then(|reason| bad(none, reason))
     }
 
     /// Says where `quorate cluster bootstrap` must still run.
@@ -175,14 +149,10 @@ impl Status {
         let next = match self.may_fail {
             _ if others.is_empty() => return None,
             Some(_) => "install the newest version there, and restart it",
-            None => {
-                "stop all nodes, install the newest version on each, and start them all; nothing is lost"
-            }
+            None => "stop all nodes, install the newest version on each, and start them all; nothing is lost",
         };
         let others = others.join(" and ");
-        Some(format!(
-            "the version on {others} cannot talk to the one here: {next}"
-        ))
+        Some(format!("the version on {others} cannot talk to the one here: {next}"))
     }
 
     /// Says how many nodes may fail now.
@@ -223,8 +193,7 @@ impl Status {
     /// Says what to do if a node was added, but does not know any member that it could ask.
     pub fn joins_nobody(&self, node: &NodeReport) -> Option<String> {
         let error = node.error.as_deref().unwrap_or_default();
-        let trusts_nobody =
-            node.status == NodeStatus::Joining && error.contains("CertificateUnknown");
+        let trusts_nobody = node.status == NodeStatus::Joining && error.contains("CertificateUnknown");
         trusts_nobody.then(|| {
             format!(
                 "node {} does not know this cluster; run `quorate init --again --join {}` there, then \
@@ -302,11 +271,7 @@ impl Status {
 impl NodeReport {
     /// Returns its name and its address.
     pub fn describe(&self) -> String {
-        format!(
-            "{} ({})",
-            self.name,
-            crate::invitation::short(&self.address)
-        )
+        format!("{} ({})", self.name, crate::invitation::short(&self.address))
     }
 }
 
@@ -324,9 +289,7 @@ fn version(node: &NodeReport) -> Option<Vec<u64>> {
 /// Formats a duration in its largest unit.
 pub fn duration(seconds: u64) -> String {
     let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
-    let fits = units
-        .into_iter()
-        .find(|(unit, _)| seconds.checked_div(*unit) >= Some(2));
+    let fits = units.into_iter().find(|(unit, _)| seconds.checked_div(*unit) >= Some(2));
     match fits {
         Some((unit, name)) => format!("{} {name}", seconds.checked_div(unit).unwrap_or(0)),
         None if seconds == 1 => "1 second".to_owned(),
@@ -362,13 +325,8 @@ mod tests {
     fn an_incompatible_version_needs_all_nodes_to_stop_r34() {
         let status = status(None, &[2, 3]);
         let advice = status.advice();
-        let [next] = advice.as_slice() else {
-            panic!("{advice:?}")
-        };
-        assert!(
-            next.contains("node 2 and node 3") && next.contains("stop all nodes"),
-            "{next}"
-        );
+        let [next] = advice.as_slice() else { panic!("{advice:?}") };
+        assert!(next.contains("node 2 and node 3") && next.contains("stop all nodes"), "{next}");
         let reason = status.cannot_sign().unwrap().to_string();
         assert!(reason.contains("stop all nodes"), "{reason}");
     }
@@ -376,13 +334,7 @@ mod tests {
     #[test]
     fn the_last_node_of_another_version_is_not_replaced_r34() {
         let advice = status(Some(0), &[3]).advice().join("\n");
-        assert!(
-            advice.contains("install the newest version there"),
-            "{advice}"
-        );
-        assert!(
-            !advice.contains("stop all nodes") && !advice.contains("cluster replace"),
-            "{advice}"
-        );
+        assert!(advice.contains("install the newest version there"), "{advice}");
+        assert!(!advice.contains("stop all nodes") && !advice.contains("cluster replace"), "{advice}");
     }
 }

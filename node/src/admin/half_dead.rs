@@ -31,9 +31,7 @@ pub(super) fn links(view: &View, times: &Times) -> Vec<String> {
     let mut warnings = Vec::new();
     for to in view.responding_voters(times) {
         let peer = view.peers.get(&to);
-        let cut = view
-            .responding_voters(times)
-            .filter(|from| !view.reaches(*from, to));
+        let cut = view.responding_voters(times).filter(|from| !view.reaches(*from, to));
         let cut: Vec<_> = cut.map(|from| format!("node {from}")).collect();
         let address = peer.and_then(|peer| Some(&peer.hello.as_ref()?.address));
         let address = address.or_else(|| Some(&view.members.get(&to)?.address));

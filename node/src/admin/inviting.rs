@@ -39,10 +39,7 @@ impl Open {
     pub(super) fn load(dir: &DataDir) -> Self {
         let stored: Option<(Fingerprint, Option<Invitation>)> = load(&dir.path().join(FILE));
         let own = stored.filter(|(node, _)| *node == dir.fingerprint());
-        Self {
-            invitation: own.and_then(|(_, invitation)| invitation),
-            names: BTreeMap::new(),
-        }
+        Self { invitation: own.and_then(|(_, invitation)| invitation), names: BTreeMap::new() }
     }
 
     /// Returns whether no guest at another address has this name.
@@ -56,9 +53,7 @@ impl Open {
     /// Returns the invitation until it ends. The guests of a used one get their keys also after that.
     fn valid(&self) -> Option<Invitation> {
         let now_s = system_clock()().as_secs();
-        self.invitation
-            .clone()
-            .filter(|open| now_s < open.ends_at_s || open.is_used())
+        self.invitation.clone().filter(|open| now_s < open.ends_at_s || open.is_used())
     }
 }
 
@@ -68,16 +63,10 @@ impl Admin {
     }
 
     /// Replaces the invitation, if it is still the one that was seen. So a yes counts only for the guests in its question.
-    pub(super) fn replace_invitation(
-        &self,
-        seen: Option<&Invitation>,
-        new: Option<Invitation>,
-    ) -> Result<(), String> {
+    pub(super) fn replace_invitation(&self, seen: Option<&Invitation>, new: Option<Invitation>) -> Result<(), String> {
         let mut open = self.invitation.lock();
         if new.is_some() && open.valid().as_ref() != seen {
-            return Err(
-                "the invitation has changed meanwhile; run the same command again".to_owned(),
-            );
+            return Err("the invitation has changed meanwhile; run the same command again".to_owned());
         }
         if new.as_ref().is_none_or(|new| new.guests.is_empty()) {
             open.names.clear();
@@ -87,8 +76,7 @@ impl Admin {
 
     fn store_invitation(&self, open: &mut Open, new: Option<Invitation>) -> Result<(), String> {
         let dir = self.cluster.data_dir();
-        store(&dir.path().join(FILE), &(dir.fingerprint(), &new))
-            .map_err(|error| error.to_string())?;
+        store(&dir.path().join(FILE), &(dir.fingerprint(), &new)).map_err(|error| error.to_string())?;
         open.invitation = new;
         Ok(())
     }
@@ -104,18 +92,10 @@ impl Admin {
         let status = report::status(self);
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut open = self.invitation.lock();
-        let valid = open
-            .valid()
-            .filter(|invitation| invitation.code == *code && !invitation.is_used());
+        let valid = open.valid().filter(|invitation| invitation.code == *code && !invitation.is_used());
         let mut invitation = valid.ok_or("the invitation has just ended")?;
-        let staying: Vec<_> = status
-            .nodes
-            .iter()
-            .filter(|node| !invitation.replaces.contains(&node.id))
-            .collect();
-        if let Some(node) = staying
-            .iter()
-            .find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
+        let staying: Vec<_> = status.nodes.iter().filter(|node| !invitation.replaces.contains(&node.id)).collect();
+        if let Some(node) = staying.iter().find(|node| node.address == address || Some(node.fingerprint) == fingerprint)
         {
             return Err(format!(
                 "this machine is {0}, which the cluster needs. To replace it, use `quorate invite {0}`.",
@@ -129,24 +109,16 @@ impl Admin {
         let name = name.unwrap_or_default();
 
         let mut with_guest = invitation.clone();
-        let member = Member {
-            address: address.clone(),
-            fingerprint: fingerprint.unwrap_or_default(),
-        };
-        with_guest.admit(Guest {
-            name: name.clone(),
-            member,
-        })?;
+        let member = Member { address: address.clone(), fingerprint: fingerprint.unwrap_or_default() };
+        with_guest.admit(Guest { name: name.clone(), member })?;
         if fingerprint.is_some() {
             self.store_invitation(&mut open, Some(with_guest.clone()))?;
             invitation = with_guest;
         } else if open.names.len() < NAMES_MAX {
             open.names.insert(address, name.clone());
         }
-        let members = staying.iter().map(|node| Member {
-            address: node.address.clone(),
-            fingerprint: node.fingerprint,
-        });
+        let members =
+            staying.iter().map(|node| Member { address: node.address.clone(), fingerprint: node.fingerprint });
         let octez_node = self.config.octez_node.as_ref();
         let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
         Ok(Welcome {
@@ -170,19 +142,12 @@ impl Admin {
     /// Takes the next step for confirmed guests. Returns what has failed, once there is no next step.
     async fn add_guests(&self, invitation: &Invitation) -> Option<Vec<String>> {
         let keys = invitation.confirmed.as_ref()?;
-        let join: Vec<_> = invitation
-            .guests
-            .iter()
-            .map(|guest| guest.member.clone())
-            .collect();
+        let join: Vec<_> = invitation.guests.iter().map(|guest| guest.member.clone()).collect();
         let guests: Vec<_> = join.iter().map(|member| member.fingerprint).collect();
         let mut added = self.cluster.replica()?.state().nodes.clone();
         added.retain(|_, node| guests.contains(&node.member.fingerprint) && node.status.stays());
         if added.len() < guests.len() {
-            let command = OperatorCommand::ChangeNodes {
-                join,
-                leave: invitation.replaces.clone(),
-            };
+            let command = OperatorCommand::ChangeNodes { join, leave: invitation.replaces.clone() };
             tracing::info!(%command, "adding the invited nodes");
             let committed = self.cluster.propose(command, self.deadline()).await.ok()?;
             let ApplyOutcome::Refused(refusal) = committed.outcome else {
@@ -199,40 +164,23 @@ impl Admin {
 
 impl Host for Admin {
     fn code(&self) -> Option<Code> {
-        self.invitation()
-            .filter(|invitation| !invitation.is_used())
-            .map(|invitation| invitation.code)
+        self.invitation().filter(|invitation| !invitation.is_used()).map(|invitation| invitation.code)
     }
 
-    fn answer(
-        self: Arc<Self>,
-        code: Code,
-        visit: Visit,
-    ) -> BoxFuture<'static, Result<Welcome, String>> {
+    fn answer(self: Arc<Self>, code: Code, visit: Visit) -> BoxFuture<'static, Result<Welcome, String>> {
         Box::pin(async move {
             let (address, name, fingerprint) = match visit {
                 Visit::Ask { address, name } => (address, name, None),
-                Visit::Arrive(Guest { name, member }) => {
-                    (member.address, Some(name), Some(member.fingerprint))
-                }
+                Visit::Arrive(Guest { name, member }) => (member.address, Some(name), Some(member.fingerprint)),
             };
             if !is_host_and_port(&address) {
                 return Err("the address of this machine is not HOST:PORT".to_owned());
             }
             let reached = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await? };
-            reached.await.map_err(|error| {
-                firewall(
-                    "the other nodes",
-                    &self.address,
-                    &address,
-                    &error.to_string(),
-                )
-            })?;
+            reached.await.map_err(|error| firewall("the other nodes", &self.address, &address, &error.to_string()))?;
             // The operator confirms an address, so the key must really be there.
             if fingerprint.is_some() && key_at(&address).await != fingerprint {
-                return Err(format!(
-                    "another node answers at {address}; correct peers.address in node.toml"
-                ));
+                return Err(format!("another node answers at {address}; correct peers.address in node.toml"));
             }
             self.welcome(&code, address, name, fingerprint)
         })
@@ -243,18 +191,11 @@ impl Host for Admin {
 pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
     loop {
         sleep(admin.times.hello_interval).await;
-        if let Some(seen) = admin
-            .invitation()
-            .filter(|seen| seen.is_used() && seen.finished.is_none())
+        if let Some(seen) = admin.invitation().filter(|seen| seen.is_used() && seen.finished.is_none())
             && let Some(failures) = admin.add_guests(&seen).await
         {
-            failures
-                .iter()
-                .for_each(|failure| tracing::warn!("{failure}"));
-            let finished = Invitation {
-                finished: Some(failures),
-                ..seen.clone()
-            };
+            failures.iter().for_each(|failure| tracing::warn!("{failure}"));
+            let finished = Invitation { finished: Some(failures), ..seen.clone() };
             admin.replace_invitation(Some(&seen), Some(finished)).ok();
         }
     }

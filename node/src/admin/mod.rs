@@ -42,8 +42,8 @@ pub(crate) use sharing::share_records;
 pub use signing::{LEVEL_S, Outlook, Signing};
 pub use today::KeyToday;
 pub use types::{
-    AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports,
-    NodeReport, ReloadResponse, Status, UnsignedRequest, WatermarkReport,
+    AddressRequest, BootstrapResponse, ErrorBody, KeyPolicyReport, KeyReport, KeyReports, NodeReport, ReloadResponse,
+    Status, UnsignedRequest, WatermarkReport,
 };
 pub(crate) use watermarks::back_up_members;
 pub use watermarks::{ExportedKey, FORMAT as EXPORT_FORMAT, WatermarkExport};
@@ -109,8 +109,7 @@ impl Admin {
 /// Reads a file that decides nothing about signatures. The node works without it.
 fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let read = serde_json::from_slice(&std::fs::read(path).ok()?);
-    read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file"))
-        .ok()
+    read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file")).ok()
 }
 
 fn store(path: &Path, value: &impl Serialize) -> std::io::Result<()> {

@@ -44,18 +44,14 @@ pub(crate) struct Notes {
 
 impl Notes {
     pub(super) fn load(dir: &Path) -> Self {
-        Self {
-            names: load(&dir.join(FILE)).unwrap_or_default(),
-            checks: BTreeMap::new(),
-        }
+        Self { names: load(&dir.join(FILE)).unwrap_or_default(), checks: BTreeMap::new() }
     }
 
     /// Counts a health check.
     pub(crate) fn checked_by(&mut self, client: IpAddr) {
         let before = self.checks.remove(&client).map_or(0, |(count, _)| count);
         if self.checks.len() < CLIENTS_MAX {
-            self.checks
-                .insert(client, (before.saturating_add(1), Instant::now()));
+            self.checks.insert(client, (before.saturating_add(1), Instant::now()));
         }
     }
 }
@@ -67,19 +63,14 @@ impl Admin {
         Note {
             name: self.config.name.clone(),
             times: Some(self.times.changed()),
-            checks: checks
-                .iter()
-                .map(|(client, (count, _))| (*client, *count))
-                .collect(),
+            checks: checks.iter().map(|(client, (count, _))| (*client, *count)).collect(),
         }
     }
 
     fn note_of(&self, view: &View, id: u64) -> Option<Note> {
         match view.me == Some(id) {
             true => Some(self.own_note()),
-            false => {
-                serde_json::from_slice(view.peers.get(&id)?.hello.as_ref()?.more.get(&TAG)?).ok()
-            }
+            false => serde_json::from_slice(view.peers.get(&id)?.hello.as_ref()?.more.get(&TAG)?).ok(),
         }
     }
 
@@ -95,11 +86,7 @@ impl Admin {
     /// Names the nodes with other `[times]` than this one.
     pub(super) fn other_times(&self, view: &View) -> Option<String> {
         let own = self.times.changed();
-        let differs = |id: &u64| {
-            self.note_of(view, *id)
-                .and_then(|note| note.times)
-                .is_some_and(|its| its != own)
-        };
+        let differs = |id: &u64| self.note_of(view, *id).and_then(|note| note.times).is_some_and(|its| its != own);
         let others = view.responding_voters(&self.times).filter(differs);
         let others: Vec<_> = others.map(|id| format!("node {id}")).collect();
         (!others.is_empty()).then(|| {
@@ -114,15 +101,10 @@ impl Admin {
     /// Names the nodes that a load balancer does not check. Only for clusters of `quorate setup`: elsewhere, each node
     /// may have a separate checker, such as a kubelet.
     pub(super) fn unbalanced(&self, view: &View, nodes: &[NodeReport]) -> Vec<String> {
-        let nodes = nodes
-            .iter()
-            .filter(|node| node.votes && node.role != "unknown" && self.config.baker.is_some());
-        let notes: Vec<_> = nodes
-            .filter_map(|node| Some((&*node.name, self.note_of(view, node.id)?.checks)))
-            .collect();
+        let nodes = nodes.iter().filter(|node| node.votes && node.role != "unknown" && self.config.baker.is_some());
+        let notes: Vec<_> = nodes.filter_map(|node| Some((&*node.name, self.note_of(view, node.id)?.checks))).collect();
         let clients = notes.iter().flat_map(|(_, checks)| checks);
-        let balancers: BTreeMap<_, _> =
-            clients.filter(|(_, count)| **count >= CHECKS_MIN).collect();
+        let balancers: BTreeMap<_, _> = clients.filter(|(_, count)| **count >= CHECKS_MIN).collect();
         let warnings = balancers.into_keys().filter_map(|balancer| {
             let unknown = notes.iter().filter(|(_, checks)| !checks.contains_key(balancer));
             let unknown = unknown.map(|(name, _)| *name).collect::<Vec<_>>().join(" and ");
@@ -146,13 +128,9 @@ pub(crate) async fn share_notes(admin: Arc<Admin>) {
             (name != format!("n{id}")).then_some((member.fingerprint, name))
         });
         let names: BTreeMap<_, _> = names.collect();
-        if !view.members.is_empty()
-            && std::mem::replace(&mut admin.notes.lock().names, names.clone()) != names
-        {
+        if !view.members.is_empty() && std::mem::replace(&mut admin.notes.lock().names, names.clone()) != names {
             let stored = store(&admin.config.data_dir.join(FILE), &names);
-            stored.unwrap_or_else(
-                |error| tracing::warn!(%error, "cannot store the names of the nodes"),
-            );
+            stored.unwrap_or_else(|error| tracing::warn!(%error, "cannot store the names of the nodes"));
         }
         sleep(admin.times.hello_interval).await;
     }

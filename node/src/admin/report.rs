@@ -71,9 +71,7 @@ pub fn status(admin: &Admin) -> Status {
     if !status.joining {
         status.rivals = admin.cluster.rivals();
     }
-    status
-        .warnings
-        .extend(admin.unbalanced(&view, &status.nodes));
+    status.warnings.extend(admin.unbalanced(&view, &status.nodes));
     status.warnings.extend(admin.without_heartbeat(&view));
     status.signing = signing(admin, &status, &recent);
     status.warnings.splice(..0, status.rival_warnings());
@@ -168,20 +166,13 @@ fn node(admin: &Admin, view: &View, id: u64, member: &Member) -> NodeReport {
         fingerprint: member.fingerprint,
         role: role.to_owned(),
         // Before the first membership, every member is joining.
-        status: view
-            .nodes
-            .get(&id)
-            .map_or(NodeStatus::Joining, |node| node.status),
+        status: view.nodes.get(&id).map_or(NodeStatus::Joining, |node| node.status),
         votes: view.voters.contains(&id),
         version: match own {
             true => Some(env!("CARGO_PKG_VERSION").to_owned()),
             false => hello.map(|hello| hello.version.clone()),
         },
-        applied: if own {
-            view.applied
-        } else {
-            hello.and_then(|hello| hello.applied)
-        },
+        applied: if own { view.applied } else { hello.and_then(|hello| hello.applied) },
         boot: match own {
             true => Some(admin.cluster.data_dir().boot().counter),
             false => hello.map(|hello| hello.boot.counter),
@@ -220,9 +211,7 @@ fn enabled_keys(admin: &Admin) -> Vec<PublicKeyHash> {
 fn may_fail(admin: &Admin, view: &View) -> Option<usize> {
     let mut own = admin.cluster.capabilities();
     let keys = enabled_keys(admin).into_iter();
-    own.can_sign = keys
-        .map(|key| (key, own.can_sign.get(&key) == Some(&true)))
-        .collect();
+    own.can_sign = keys.map(|key| (key, own.can_sign.get(&key) == Some(&true))).collect();
     view.may_fail(&own, &admin.times)
 }
 
@@ -232,9 +221,7 @@ fn is_connecting(admin: &Admin, view: &View) -> bool {
     let own = admin.cluster.capabilities();
     let responding = view.responding(&own, &admin.times).len();
     let knows_all = view.leader.is_some() && responding == view.voters.len();
-    let is_accepted = |id: &u64| {
-        view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters
-    };
+    let is_accepted = |id: &u64| view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters;
     let is_trusted = view.voters.iter().all(is_accepted);
     // Waiting does not bring back a process that has ended.
     let is_new = is_new && !view.peers.values().any(|peer| peer.has_ended());
@@ -299,10 +286,7 @@ fn warnings(admin: &Admin, view: &View) -> Vec<String> {
     warnings.extend(admin.cluster.old_nodes().iter().map(OldNode::warning));
     let is_incomplete = !bootstrap_on(admin, view).is_empty() || is_connecting(admin, view);
     if view.cluster.is_some() && view.leader.is_none() && !is_incomplete {
-        warnings.push(
-            "no leader, so requests fail with 502; check that a majority of the nodes is running"
-                .to_owned(),
-        );
+        warnings.push("no leader, so requests fail with 502; check that a majority of the nodes is running".to_owned());
     }
     for (id, peer) in &view.peers {
         if let Some(suspect) = &peer.untrusted_because {
@@ -312,13 +296,10 @@ fn warnings(admin: &Admin, view: &View) -> Vec<String> {
             warnings.push(format!("node {id} does not trust this node: {refusal}"));
         }
         if (peer.has_ended() || !responds(peer, &admin.times)) && !is_incomplete {
-            let why = peer
-                .call_error
-                .as_deref()
-                .unwrap_or_else(|| match peer.has_ended() {
-                    true => "its process has ended",
-                    false => "no connection yet",
-                });
+            let why = peer.call_error.as_deref().unwrap_or_else(|| match peer.has_ended() {
+                true => "its process has ended",
+                false => "no connection yet",
+            });
             warnings.push(format!("no recent hello from node {id}: {why}"));
         }
     }
@@ -333,12 +314,10 @@ fn warnings(admin: &Admin, view: &View) -> Vec<String> {
     for (id, disk) in disks.chain(own) {
         match disk {
             DiskHealth::Healthy | DiskHealth::Slow => {}
-            DiskHealth::AlmostFull => warnings.push(format!(
-                "the disk of node {id} has less than 1 GiB left; make room before the node stops"
-            )),
-            DiskHealth::Full => warnings.push(format!(
-                "the disk of node {id} is full, so the node does not lead; make room before it stops"
-            )),
+            DiskHealth::AlmostFull => warnings
+                .push(format!("the disk of node {id} has less than 1 GiB left; make room before the node stops")),
+            DiskHealth::Full => warnings
+                .push(format!("the disk of node {id} is full, so the node does not lead; make room before it stops")),
         }
     }
     warnings.extend(clocks::warnings(view, &admin.times));

@@ -54,11 +54,7 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
 ///
 /// # Errors
 /// Returns an error if the server fails.
-pub async fn serve(
-    listener: UnixListener,
-    admin: Arc<Admin>,
-    mut stop: watch::Receiver<bool>,
-) -> io::Result<()> {
+pub async fn serve(listener: UnixListener, admin: Arc<Admin>, mut stop: watch::Receiver<bool>) -> io::Result<()> {
     let routes = Router::new()
         .route("/status", get(status))
         .route("/cluster/bootstrap", post(bootstrap))
@@ -77,9 +73,7 @@ pub async fn serve(
     let stopped = async move {
         drop(stop.wait_for(|stop| *stop).await);
     };
-    axum::serve(listener, routes)
-        .with_graceful_shutdown(stopped)
-        .await
+    axum::serve(listener, routes).with_graceful_shutdown(stopped).await
 }
 
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
@@ -102,10 +96,7 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {
     // Without a majority, this node's watermarks still help a recovery.
     let confirmed = admin.is_up_to_date(admin.times.operator_deadline).await;
-    admin
-        .export(confirmed)
-        .map(Json)
-        .ok_or_else(ApiError::no_cluster)
+    admin.export(confirmed).map(Json).ok_or_else(ApiError::no_cluster)
 }
 
 async fn bootstrap(
@@ -121,16 +112,10 @@ async fn bootstrap(
         "bound to a cluster"
     );
     // On the last node of the cluster, this waits for the first leader.
-    let until = Instant::now()
-        .checked_add(admin.times.leader_wait)
-        .unwrap_or_else(Instant::now);
+    let until = Instant::now().checked_add(admin.times.leader_wait).unwrap_or_else(Instant::now);
     let leader = admin.cluster.wait_for_leader(until).await;
     let cluster_id = hex::encode(binding.cluster_id);
-    Ok(Json(BootstrapResponse {
-        cluster_id,
-        me: binding.me,
-        leader,
-    }))
+    Ok(Json(BootstrapResponse { cluster_id, me: binding.me, leader }))
 }
 
 async fn set_address(
@@ -154,9 +139,7 @@ async fn propose(
     if admin.cluster.replica().is_none() {
         return Err(ApiError::no_cluster());
     }
-    checks::check(&admin, &command)
-        .await
-        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
+    checks::check(&admin, &command).await.map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
     let text = command.to_string();
     let committed = admin.cluster.propose(command, admin.deadline()).await?;
     tracing::info!(
@@ -174,10 +157,7 @@ async fn propose(
         | ApplyOutcome::Recorded { .. }
         | ApplyOutcome::Permitted { .. } => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            format!(
-                "internal error: entry {} has the outcome of a signing request",
-                committed.entry
-            ),
+            format!("internal error: entry {} has the outcome of a signing request", committed.entry),
         )),
     }
 }
@@ -189,12 +169,7 @@ async fn outstanding(
     if admin.cluster.replica().is_none() {
         return Err(ApiError::no_cluster());
     }
-    Ok(Json(
-        admin
-            .cluster
-            .outstanding(entry.index, admin.deadline())
-            .await,
-    ))
+    Ok(Json(admin.cluster.outstanding(entry.index, admin.deadline()).await))
 }
 
 async fn reload(
@@ -206,20 +181,13 @@ async fn reload(
     // Decrypting keys takes processor time, and HSMs may be slow.
     let reloaded = tokio::task::spawn_blocking(move || keyring.reload(retry_pins, within)).await;
     let reloaded = reloaded.map_err(|ended| {
-        ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            format!("the reload of the keys was aborted: {ended}"),
-        )
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the reload of the keys was aborted: {ended}"))
     })?;
     let problems = reloaded.map_err(|error| {
         let what = format!("{error}\nthe keys that were loaded before stay in use");
         ApiError::new(StatusCode::CONFLICT, what)
     })?;
-    Ok(Json(ReloadResponse {
-        keys: admin.keyring.public_keys(),
-        errors: problems.errors,
-        warnings: problems.warnings,
-    }))
+    Ok(Json(ReloadResponse { keys: admin.keyring.public_keys(), errors: problems.errors, warnings: problems.warnings }))
 }
 
 async fn key_statuses(
@@ -245,9 +213,7 @@ async fn send_keys(
     Json((nodes, keys)): Json<(Vec<Fingerprint>, Vec<PublicKeyHash>)>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     let failures = admin.send_keys(&nodes, &keys).await;
-    failures
-        .map(Json)
-        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+    failures.map(Json).map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
 }
 
 async fn invitation(State(admin): State<Arc<Admin>>) -> Json<Option<Invitation>> {
@@ -259,35 +225,19 @@ async fn replace_invitation(
     Json([seen, new]): Json<[Option<Invitation>; 2]>,
 ) -> Result<Json<()>, ApiError> {
     let replaced = admin.replace_invitation(seen.as_ref(), new);
-    replaced
-        .map(Json)
-        .map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
+    replaced.map(Json).map_err(|what| ApiError::new(StatusCode::CONFLICT, what))
 }
 
-async fn prove(
-    State(admin): State<Arc<Admin>>,
-    Json(key): Json<PublicKeyHash>,
-) -> Result<Json<Signature>, ApiError> {
-    let keys = admin
-        .cluster
-        .key_holder()
-        .ok_or_else(ApiError::no_cluster)?;
-    let request = ProveRequest {
-        key,
-        bls_pk: None,
-        requester: Requester::Operator,
-        authorized_only: false,
-    };
+async fn prove(State(admin): State<Arc<Admin>>, Json(key): Json<PublicKeyHash>) -> Result<Json<Signature>, ApiError> {
+    let keys = admin.cluster.key_holder().ok_or_else(ApiError::no_cluster)?;
+    let request = ProveRequest { key, bls_pk: None, requester: Requester::Operator, authorized_only: false };
     match keys.sign(SignerRequest::Prove(request), None).await {
         Reply::Proven { proof } => Ok(Json(proof)),
         Reply::Signed { .. } => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal error: the proof of possession is a signature",
         )),
-        Reply::Refused(refused) => Err(ApiError::new(
-            StatusCode::CONFLICT,
-            refused.text(Known::default()),
-        )),
+        Reply::Refused(refused) => Err(ApiError::new(StatusCode::CONFLICT, refused.text(Known::default()))),
         Reply::Failed(failed) => Err(ApiError::new(StatusCode::BAD_GATEWAY, failed.to_string())),
     }
 }

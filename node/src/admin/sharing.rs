@@ -34,15 +34,9 @@ impl Admin {
         }
         let blind = match self.config.octez_node {
             Some(_) => self.witness.blind(),
-            None => Some(format!(
-                "node {id} leads and has no `octez_node` in node.toml"
-            )),
+            None => Some(format!("node {id} leads and has no `octez_node` in node.toml")),
         };
-        Some(Report {
-            records: Records::default(),
-            blind,
-            has_heartbeat: self.config.heartbeat_url.is_some(),
-        })
+        Some(Report { records: Records::default(), blind, has_heartbeat: self.config.heartbeat_url.is_some() })
     }
 
     /// Returns why the leader would not see another signer.
@@ -80,10 +74,7 @@ pub(crate) async fn share_records(admin: Arc<Admin>) {
     for turn in 0.. {
         let view = admin.cluster.view().borrow().clone();
         if let Some((replica, me)) = admin.cluster.replica().zip(view.me) {
-            let on_disk = Records {
-                findings: stored.clone(),
-                ..Records::default()
-            };
+            let on_disk = Records { findings: stored.clone(), ..Records::default() };
             let reports = view.peers.keys();
             let reports = reports.filter_map(|id| admin.report_of(&view, *id));
             for records in reports.map(|report| report.records).chain([on_disk]) {
@@ -92,12 +83,8 @@ pub(crate) async fn share_records(admin: Arc<Admin>) {
             let Records { findings, tallies } = admin.witness.records();
             let report = Report {
                 records: Records {
-                    findings: some(findings.iter(), turn)
-                        .map(|(key, one)| (*key, one.clone()))
-                        .collect(),
-                    tallies: some(tallies.iter(), turn)
-                        .map(|(key, one)| (*key, one.clone()))
-                        .collect(),
+                    findings: some(findings.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
+                    tallies: some(tallies.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
                 },
                 ..admin.report_of(&view, me).unwrap_or_default()
             };

@@ -95,12 +95,7 @@ struct Grant {
 
 impl Signing {
     pub(super) fn new(outlook: Outlook, title: &str, reason: impl Into<String>) -> Self {
-        Self {
-            outlook,
-            title: title.to_owned(),
-            reason: reason.into(),
-            last_signature_s: None,
-        }
+        Self { outlook, title: title.to_owned(), reason: reason.into(), last_signature_s: None }
     }
 }
 
@@ -111,47 +106,28 @@ impl fmt::Display for Signing {
 }
 
 impl<'a> Evidence<'a> {
-    pub(super) fn new(
-        state: &'a StateRef<'a>,
-        recent: &'a Recent,
-        now_s: u64,
-        uptime_s: u64,
-    ) -> Self {
+    pub(super) fn new(state: &'a StateRef<'a>, recent: &'a Recent, now_s: u64, uptime_s: u64) -> Self {
         let keys = state.keys.iter();
         let watermarks = keys.flat_map(|(hash, key)| {
             let watermarks = key.watermarks.iter();
             watermarks.map(move |(place, watermark)| (*hash, *place, watermark))
         });
-        let granted =
-            watermarks.filter(|(.., watermark)| watermark.state != WatermarkState::Closed);
+        let granted = watermarks.filter(|(.., watermark)| watermark.state != WatermarkState::Closed);
         let grants = granted.map(|(key, (chain, kind), watermark)| {
             // A snapshot has only the time for the limit of levels. It is right for a key that
             // signs often.
             let raised = Some(watermark.raised_at_s);
             let raised = raised.filter(|at_s| now_s.saturating_sub(*at_s) < QUIET_S);
             let at_s = state.granted_at_s(key, chain, kind).or(raised);
-            Grant {
-                key,
-                chain,
-                level: watermark.level_round.level,
-                age_s: at_s.map(|at_s| now_s.saturating_sub(at_s)),
-            }
+            Grant { key, chain, level: watermark.level_round.level, age_s: at_s.map(|at_s| now_s.saturating_sub(at_s)) }
         });
-        Self {
-            grants: grants.collect(),
-            state,
-            recent,
-            now_s,
-            uptime_s,
-        }
+        Self { grants: grants.collect(), state, recent, now_s, uptime_s }
     }
 
     /// Says whether the keys sign, in a cluster that can sign.
     pub(super) fn signing(&self, status: &Status) -> Signing {
         let keys = self.state.keys.iter();
-        let keys: Vec<_> = keys
-            .map(|(hash, key)| (*hash, self.activity(*hash, key)))
-            .collect();
+        let keys: Vec<_> = keys.map(|(hash, key)| (*hash, self.activity(*hash, key))).collect();
         let newest = keys.iter().filter_map(|(_, activity)| {
             let Activity::Signs(age_s) = activity else {
                 return None;
@@ -169,12 +145,9 @@ impl<'a> Evidence<'a> {
                 ),
             };
         };
-        let missed = keys.iter().find(|(_, activity)| {
-            matches!(
-                activity,
-                Activity::Waits(..) | Activity::Refused(_) | Activity::Missed
-            )
-        });
+        let missed = keys
+            .iter()
+            .find(|(_, activity)| matches!(activity, Activity::Waits(..) | Activity::Refused(_) | Activity::Missed));
         let voters = status.nodes.iter().filter(|node| node.votes).count();
         let last = format!("the last one {} ago", duration(age_s));
         let warning = |title, reason| Signing::new(Outlook::Warning, title, reason);
@@ -189,10 +162,7 @@ impl<'a> Evidence<'a> {
             }
             None => Signing::new(Outlook::Good, "your baker gets signatures", last),
         };
-        Signing {
-            last_signature_s: Some(age_s),
-            ..signing
-        }
+        Signing { last_signature_s: Some(age_s), ..signing }
     }
 
     fn activity(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Activity {
@@ -209,9 +179,7 @@ impl<'a> Evidence<'a> {
             return Activity::Signs(age_s);
         }
         if let Some(refused) = self.refused(hash, age_s.unwrap_or(QUIET_S).min(QUIET_S)) {
-            let first = refused
-                .consensus
-                .and_then(|(chain, ..)| Some((chain, key.policy.chains.first_level(chain)?)));
+            let first = refused.consensus.and_then(|(chain, ..)| Some((chain, key.policy.chains.first_level(chain)?)));
             return match first.filter(|_| refused.reason == "below_first_level") {
                 Some((chain, level)) => Activity::Waits(level, self.minutes_until(chain, level)),
                 None => Activity::Refused(refused.text.clone()),
@@ -266,9 +234,7 @@ impl<'a> Evidence<'a> {
         });
         let left_s = signed.chain(refused).map(|(seen, age_s)| {
             let levels = level.get().saturating_sub(seen.get());
-            u64::from(levels)
-                .saturating_mul(LEVEL_S)
-                .saturating_sub(age_s)
+            u64::from(levels).saturating_mul(LEVEL_S).saturating_sub(age_s)
         });
         left_s.min().map(|left_s| left_s.div_ceil(60))
     }
@@ -322,9 +288,7 @@ impl<'a> Evidence<'a> {
                 (Outlook::Warning, title.to_owned(), baker)
             }
             Activity::Disabled | Activity::Missed => {
-                let reason = format!(
-                    "{key} is disabled; if no other signer has it, run `quorate key enable {key}`"
-                );
+                let reason = format!("{key} is disabled; if no other signer has it, run `quorate key enable {key}`");
                 (Outlook::Bad, none.to_owned(), reason)
             }
         };

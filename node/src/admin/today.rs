@@ -80,14 +80,7 @@ impl Today<'_> {
         };
         let quiet = self.quiet(hash, key);
         today.problem = match (&today.other_signer, today.denunciations) {
-            (
-                Some(Finding {
-                    shown_by: Some(address),
-                    level,
-                    ..
-                }),
-                _,
-            ) => Some(format!(
+            (Some(Finding { shown_by: Some(address), level, .. }), _) => Some(format!(
                 "{hash} is disabled here, because the cluster of the node at {} has signed level {level} with it. To \
                  keep that cluster, run `quorate invite` there. To keep this one, switch that one off permanently, then \
                  run `quorate key enable {hash}`",
@@ -108,11 +101,7 @@ impl Today<'_> {
         today.text = match (&today.other_signer, self.waits(key, tally), quiet) {
             (Some(finding), ..) => format!(
                 "disabled: another signer made this {} for level {} round {}: {}",
-                if finding.shown_by.is_some() {
-                    "signature"
-                } else {
-                    "preattestation"
-                },
+                if finding.shown_by.is_some() { "signature" } else { "preattestation" },
                 finding.level,
                 finding.round,
                 finding.signature
@@ -180,8 +169,7 @@ impl Today<'_> {
         let bakes = |key: &EnrolledKey| key.enabled && key.policy.role != KeyRole::Companion;
         if !bakes(key) {
             let is_alone = key.enabled && !self.state.keys.values().any(bakes);
-            return is_alone
-                .then(|| "its consensus key is not enabled; see `quorate key list`".to_owned());
+            return is_alone.then(|| "its consensus key is not enabled; see `quorate key list`".to_owned());
         }
         let tally = self.records.tallies.get(&hash);
         let delegate = tally.and_then(|tally| tally.delegate);
@@ -206,7 +194,9 @@ impl Today<'_> {
         };
         let advice = match self.waits(key, tally) {
             Some(waits) => format!("it {waits}"),
-            None => "check that your baker runs and uses this cluster, or disable a key that it no longer needs".to_owned(),
+            None => {
+                "check that your baker runs and uses this cluster, or disable a key that it no longer needs".to_owned()
+            }
         };
         Some(format!("{what} for {}; {advice}", duration(quiet_s)))
     }

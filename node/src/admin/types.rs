@@ -258,11 +258,7 @@ impl fmt::Display for UnsignedRequest {
         let (ago, sender) = (duration(self.age_s), &self.sender);
         match self.count {
             1 => write!(out, "{ago} ago, from {sender}: {}", self.text),
-            count => write!(
-                out,
-                "{ago} ago, {count} times, last from {sender}: {}",
-                self.text
-            ),
+            count => write!(out, "{ago} ago, {count} times, last from {sender}: {}", self.text),
         }
     }
 }
@@ -315,11 +311,8 @@ impl KeyPolicyReport {
                 None => WatermarkState::Closed,
                 Some(digest) => WatermarkState::Granted { digest, signature },
             };
-            let watermark = HighWatermark {
-                level_round: LevelRound::new(report.level, report.round),
-                state,
-                raised_at_s: 0,
-            };
+            let watermark =
+                HighWatermark { level_round: LevelRound::new(report.level, report.round), state, raised_at_s: 0 };
             ((report.chain, report.kind), watermark)
         });
         EnrolledKey {

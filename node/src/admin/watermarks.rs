@@ -85,20 +85,12 @@ impl WatermarkExport {
         for key in &mut export.keys {
             key.shared = node.has_only_share(&key.public_key_hash);
         }
-        Some(Self {
-            confirmed,
-            ..export
-        })
+        Some(Self { confirmed, ..export })
     }
 
     /// Exports `state` after the entry at `applied`, as `node` of this cluster has it. `peers` has
     /// the last addresses of the others.
-    pub fn of(
-        state: &State,
-        applied: u64,
-        (cluster_id, node): ([u8; 16], u64),
-        peers: &PeerRecords,
-    ) -> Self {
+    pub fn of(state: &State, applied: u64, (cluster_id, node): ([u8; 16], u64), peers: &PeerRecords) -> Self {
         let keys = state.keys.iter().map(|(hash, key)| ExportedKey {
             public_key_hash: *hash,
             public_key: key.public_key.clone(),
@@ -108,10 +100,7 @@ impl WatermarkExport {
         let votes = |status| matches!(status, NodeStatus::Voter | NodeStatus::Leaving);
         let voters = state.nodes.iter().filter(|(_, node)| votes(node.status));
         let voters = voters.map(|(id, node)| (*id, peers.present(*id, &node.member)));
-        let removed = state
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.status == NodeStatus::Removed);
+        let removed = state.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Removed);
         let removed = removed.map(|(id, node)| OldNode {
             fingerprint: Fingerprint::default(),
             ..OldNode::new(cluster_id, *id, peers.present(*id, &node.member))
@@ -169,21 +158,14 @@ impl Admin {
 /// Writes a backup after each change of the members or their addresses, if the directory for backups exists. A recovery
 /// looks for the nodes that its backup names. Runs until it is aborted.
 pub(crate) async fn back_up_members(admin: Arc<Admin>) {
-    let (dir, peers) = (
-        &admin.config.backup_dir,
-        admin.cluster.data_dir().peer_records(),
-    );
+    let (dir, peers) = (&admin.config.backup_dir, admin.cluster.data_dir().peer_records());
     let mut known = None;
     loop {
         sleep(admin.times.hello_interval).await;
         let nodes = admin.cluster.view().borrow().nodes.clone();
-        let nodes = nodes
-            .iter()
-            .map(|(id, node)| (peers.present(*id, &node.member), node.status));
+        let nodes = nodes.iter().map(|(id, node)| (peers.present(*id, &node.member), node.status));
         let nodes: Vec<_> = nodes.collect();
-        if known
-            .replace(nodes.clone())
-            .is_some_and(|known| known != nodes)
+        if known.replace(nodes.clone()).is_some_and(|known| known != nodes)
             && run_blocking(|| dir.is_dir())
             && let Some(export) = admin.export(false).filter(|export| !export.keys.is_empty())
             && let Err(error) = run_blocking(|| export.write_into(dir))

@@ -59,9 +59,7 @@ impl Capabilities {
 
     pub(super) fn shares_in(hello: &Hello) -> Holdings {
         let shares = hello.more.get(&SHARES_TAG);
-        shares
-            .and_then(|bytes| codec::decode(bytes).ok())
-            .unwrap_or_default()
+        shares.and_then(|bytes| codec::decode(bytes).ok()).unwrap_or_default()
     }
 
     /// Returns whether the node can sign with a key alone.
@@ -108,10 +106,9 @@ impl Capabilities {
 pub fn better_leader(own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> Option<u64> {
     let counts = |criterion: &LeaderCriterion| match criterion {
         LeaderCriterion::Key(key) => own.can_sign.contains_key(key),
-        LeaderCriterion::Disk
-        | LeaderCriterion::Power
-        | LeaderCriterion::Staying
-        | LeaderCriterion::ReachedBy(_) => true,
+        LeaderCriterion::Disk | LeaderCriterion::Power | LeaderCriterion::Staying | LeaderCriterion::ReachedBy(_) => {
+            true
+        }
     };
     let own = own.criteria();
     let peers = peers.iter().map(|(id, peer)| {
@@ -159,38 +156,20 @@ mod tests {
 
     fn can_sign(keys: &[(u8, bool)]) -> Capabilities {
         let can_sign = keys.iter().map(|(n, able)| (key(*n), *able)).collect();
-        Capabilities {
-            can_sign,
-            ..Capabilities::default()
-        }
+        Capabilities { can_sign, ..Capabilities::default() }
     }
 
     fn peers(all: &[(u64, &Capabilities)]) -> BTreeMap<u64, Capabilities> {
-        all.iter()
-            .map(|(id, peer)| (*id, (*peer).clone()))
-            .collect()
+        all.iter().map(|(id, peer)| (*id, (*peer).clone())).collect()
     }
 
     #[test]
     fn a_leader_transfers_only_to_a_strict_superset() {
-        let (one, both) = (
-            can_sign(&[(1, true), (2, false)]),
-            can_sign(&[(1, true), (2, true)]),
-        );
+        let (one, both) = (can_sign(&[(1, true), (2, false)]), can_sign(&[(1, true), (2, true)]));
         let other = can_sign(&[(1, false), (2, true)]);
-        assert_eq!(
-            better_leader(&one, &peers(&[(2, &both), (3, &other)])),
-            Some(2)
-        );
-        assert_eq!(
-            better_leader(&one, &peers(&[(2, &one), (3, &other)])),
-            None,
-            "equal or different"
-        );
-        assert_eq!(
-            better_leader(&both, &peers(&[(2, &one), (3, &other)])),
-            None
-        );
+        assert_eq!(better_leader(&one, &peers(&[(2, &both), (3, &other)])), Some(2));
+        assert_eq!(better_leader(&one, &peers(&[(2, &one), (3, &other)])), None, "equal or different");
+        assert_eq!(better_leader(&both, &peers(&[(2, &one), (3, &other)])), None);
     }
 
     #[test]
@@ -202,25 +181,17 @@ mod tests {
 
     #[test]
     fn leaders_that_lack_different_keys_do_not_alternate() {
-        let (one, other) = (
-            can_sign(&[(1, true), (2, false)]),
-            can_sign(&[(1, false), (2, true)]),
-        );
+        let (one, other) = (can_sign(&[(1, true), (2, false)]), can_sign(&[(1, false), (2, true)]));
         assert_eq!(better_leader(&one, &peers(&[(2, &other)])), None);
         assert_eq!(better_leader(&other, &peers(&[(1, &one)])), None);
     }
 
     #[test]
     fn a_leader_that_a_follower_cannot_reach_transfers_leadership() {
-        let reached_by = |voters: &[u64]| Capabilities {
-            reached_by: voters.iter().copied().collect(),
-            ..Capabilities::default()
-        };
+        let reached_by =
+            |voters: &[u64]| Capabilities { reached_by: voters.iter().copied().collect(), ..Capabilities::default() };
         let (own, all) = (reached_by(&[1, 2]), reached_by(&[1, 2, 3]));
-        assert_eq!(
-            better_leader(&own, &peers(&[(2, &all), (3, &own)])),
-            Some(2)
-        );
+        assert_eq!(better_leader(&own, &peers(&[(2, &all), (3, &own)])), Some(2));
         assert_eq!(better_leader(&all, &peers(&[(2, &all), (3, &own)])), None);
         let other = reached_by(&[2, 3]);
         assert_eq!(better_leader(&own, &peers(&[(2, &other)])), None);
@@ -258,60 +229,25 @@ mod tests {
     fn a_bad_disk_battery_or_drain_moves_leadership() {
         let healthy = can_sign(&[(1, true)]);
         for worse in [
-            Capabilities {
-                disk: DiskHealth::Slow,
-                ..healthy.clone()
-            },
-            Capabilities {
-                disk: DiskHealth::Full,
-                ..healthy.clone()
-            },
-            Capabilities {
-                power: Power::Battery,
-                ..healthy.clone()
-            },
-            Capabilities {
-                draining: true,
-                ..healthy.clone()
-            },
+            Capabilities { disk: DiskHealth::Slow, ..healthy.clone() },
+            Capabilities { disk: DiskHealth::Full, ..healthy.clone() },
+            Capabilities { power: Power::Battery, ..healthy.clone() },
+            Capabilities { draining: true, ..healthy.clone() },
         ] {
-            assert_eq!(
-                better_leader(&worse, &peers(&[(3, &healthy)])),
-                Some(3),
-                "{worse:?}"
-            );
-            assert_eq!(
-                better_leader(&healthy, &peers(&[(3, &worse)])),
-                None,
-                "{worse:?}"
-            );
+            assert_eq!(better_leader(&worse, &peers(&[(3, &healthy)])), Some(3), "{worse:?}");
+            assert_eq!(better_leader(&healthy, &peers(&[(3, &worse)])), None, "{worse:?}");
         }
-        let unknown = Capabilities {
-            power: Power::Unknown,
-            ..healthy.clone()
-        };
-        let mains = Capabilities {
-            power: Power::Mains,
-            ..healthy
-        };
+        let unknown = Capabilities { power: Power::Unknown, ..healthy.clone() };
+        let mains = Capabilities { power: Power::Mains, ..healthy };
         assert_eq!(better_leader(&unknown, &peers(&[(3, &mains)])), None);
     }
 
     #[test]
     fn a_drain_transfers_to_the_most_capable_staying_peer() {
-        let (less, more) = (
-            can_sign(&[(1, true), (2, false)]),
-            can_sign(&[(1, true), (2, true)]),
-        );
-        let draining = Capabilities {
-            draining: true,
-            ..more.clone()
-        };
+        let (less, more) = (can_sign(&[(1, true), (2, false)]), can_sign(&[(1, true), (2, true)]));
+        let draining = Capabilities { draining: true, ..more.clone() };
         assert_eq!(transfer_target(&peers(&[(2, &less), (3, &more)])), Some(3));
-        assert_eq!(
-            transfer_target(&peers(&[(2, &less), (3, &draining)])),
-            Some(2)
-        );
+        assert_eq!(transfer_target(&peers(&[(2, &less), (3, &draining)])), Some(2));
         assert_eq!(transfer_target(&peers(&[(3, &draining)])), None);
     }
 
@@ -320,12 +256,6 @@ mod tests {
         assert!(can_sign(&[]).may_lead(), "no key is enrolled yet");
         assert!(can_sign(&[(1, false), (2, true)]).may_lead());
         assert!(!can_sign(&[(1, false), (2, false)]).may_lead());
-        assert!(
-            !Capabilities {
-                draining: true,
-                ..can_sign(&[(1, true)])
-            }
-            .may_lead()
-        );
+        assert!(!Capabilities { draining: true, ..can_sign(&[(1, true)]) }.may_lead());
     }
 }

@@ -86,18 +86,12 @@ impl Inner {
         for address in self.peers.possible_addresses(id, member) {
             let started = Instant::now();
             let fingerprint = member.fingerprint;
-            let member = Member {
-                address,
-                fingerprint,
-            };
+            let member = Member { address, fingerprint };
             match self.send_hello(raft_node, id, &member).await {
                 Ok(trust) => {
                     self.handle_distrust(id, &trust);
                     let round_trip = started.elapsed();
-                    if self
-                        .peers
-                        .record_exchange(id, member.address, trust, round_trip)
-                    {
+                    if self.peers.record_exchange(id, member.address, trust, round_trip) {
                         raft_node.welcome(id).await;
                     }
                     return;
@@ -108,17 +102,11 @@ impl Inner {
                 }
             }
         }
-        self.peers
-            .record_call_error(id, first_error.unwrap_or_default());
+        self.peers.record_call_error(id, first_error.unwrap_or_default());
     }
 
     /// Exchanges hellos with a peer, and returns whether the peer trusts this node.
-    async fn send_hello(
-        &self,
-        raft_node: &RaftNode,
-        id: u64,
-        member: &Member,
-    ) -> Result<PeerTrust, String> {
+    async fn send_hello(&self, raft_node: &RaftNode, id: u64, member: &Member) -> Result<PeerTrust, String> {
         let hello = padded(self.next_hello(raft_node)).map_err(|error| error.to_string())?;
         let (before, timeout) = self.peers.read(id, |peer| {
             // After a failure, the peer may be farther away than this node knows.
@@ -126,21 +114,15 @@ impl Inner {
             let timeout = stretch(peer_timeout(&self.times), 4, peer.distance());
             (peer.last_hello(), timeout.max(least.unwrap_or_default()))
         });
-        let response = self
-            .clients
-            .call(id, member, RequestKind::Hello, hello, timeout);
+        let response = self.clients.call(id, member, RequestKind::Hello, hello, timeout);
         let response = response.await.map_err(|error| error.to_string())?;
-        let HelloReply { trust, hello } =
-            codec::decode(&response.body).map_err(|error| error.to_string())?;
+        let HelloReply { trust, hello } = codec::decode(&response.body).map_err(|error| error.to_string())?;
         let boot = hello.hello.boot;
         if before.is_some_and(|before| before.0 == boot && before.1 >= hello.sequence) {
             let sign = "its answer is older than a hello that came before the question";
             self.peers.record_restore(id, boot, sign);
         }
-        let peer = Peer {
-            id,
-            key: member.fingerprint,
-        };
+        let peer = Peer { id, key: member.fingerprint };
         self.receive_hello(raft_node, peer, &hello);
         Ok(trust)
     }

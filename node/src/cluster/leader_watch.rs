@@ -49,10 +49,7 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
             }
             // Half a round trip early, so that the question arrives when the other node misses the leader.
             let on_the_way = distance_without(view, view.leader).div_f32(2.0);
-            since
-                .elapsed()
-                .min(inner.silence())
-                .saturating_add(on_the_way)
+            since.elapsed().min(inner.silence()).saturating_add(on_the_way)
         };
         inner.miss_leader(term_since).await;
         inner.elect_next(&raft_node).await;
@@ -74,10 +71,7 @@ impl Inner {
             let leader = view.leader.and_then(|leader| view.peers.get(&leader));
             // TCP needs a round trip to repeat a lost packet. Not the one to the leader: the followers must miss it
             // together, or their turns collide.
-            let limit = view.stretch(
-                self.times.heartbeat.saturating_add(self.times.election_max),
-                1,
-            );
+            let limit = view.stretch(self.times.heartbeat.saturating_add(self.times.election_max), 1);
             let left = limit.saturating_sub(silence(view));
             match leader.is_some_and(PeerState::has_ended) || view.is_only_voter() {
                 _ if view.is_leader => Some(limit),
@@ -112,11 +106,7 @@ impl Inner {
             missed.map_err(|_elapsed| not_handled("this node still hears its leader"))?;
             give_up_lease(raft_node, term).await;
         }
-        let response = raft_node
-            .raft
-            .pre_vote(request)
-            .await
-            .map_err(not_handled)?;
+        let response = raft_node.raft.pre_vote(request).await.map_err(not_handled)?;
         // The other node cannot win with its shorter log, so this one need not wait for its turn.
         if followed && its_last < response.last_log_id && self.is_candidate(raft_node) {
             raft_node.raft.trigger().elect(true).await.ok();
@@ -132,10 +122,7 @@ impl Inner {
             (view.leader, view.term)
         };
         if let Some(leader) = lost {
-            tracing::warn!(
-                leader,
-                "the process of the leader has ended, or it is silent"
-            );
+            tracing::warn!(leader, "the process of the leader has ended, or it is silent");
             give_up_lease(raft_node, first_term).await;
         }
         let has_leader = |view: &View| {
@@ -197,10 +184,7 @@ fn distance_without(view: &View, leader: Option<u64>) -> Duration {
 async fn give_up_lease(raft_node: &RaftNode, term: u64) {
     let raft = &raft_node.raft;
     let metrics = raft.metrics().borrow_watched().clone();
-    if let Some(leader) = metrics
-        .current_leader
-        .filter(|id| *id != metrics.id && metrics.current_term == term)
-    {
+    if let Some(leader) = metrics.current_leader.filter(|id| *id != metrics.id && metrics.current_term == term) {
         let to_itself = TransferLeaderRequest::new(metrics.vote, leader, None);
         raft.handle_transfer_leader(to_itself).await.ok();
     }

@@ -96,9 +96,7 @@ impl Inner {
         }
         // Without a key, every request for it fails. Any other reason can wait.
         let can_wait = own.can_sign.values().all(|can_sign| *can_sign);
-        if can_wait
-            && last.is_some_and(|last| last.started.elapsed() < self.times.transfer_interval)
-        {
+        if can_wait && last.is_some_and(|last| last.started.elapsed() < self.times.transfer_interval) {
             return None;
         }
         let better = better_leader(&own, &followers);
@@ -107,37 +105,19 @@ impl Inner {
         let has_lasted = |since: Instant| since.elapsed() >= view.stretch(Duration::ZERO, 10);
         let better = better.filter(|_| !can_wait || better_since.is_some_and(has_lasted));
         let better = better.or_else(|| transfer_target(&followers).filter(|_| view.is_leaving()));
-        let nearer = || {
-            Some((
-                self.nearer_leader(&view, &own, &followers)?,
-                "to the node that the baker asks",
-            ))
-        };
-        better
-            .map(|to| (to, "to a node that can do more"))
-            .or_else(nearer)
+        let nearer = || Some((self.nearer_leader(&view, &own, &followers)?, "to the node that the baker asks"));
+        better.map(|to| (to, "to a node that can do more")).or_else(nearer)
     }
 
     /// Returns the far follower that gets all requests, if it can do as much as this node. It is the faster leader,
     /// because it reaches a majority no later than through this node.
-    fn nearer_leader(
-        &self,
-        view: &View,
-        own: &Capabilities,
-        followers: &BTreeMap<u64, Capabilities>,
-    ) -> Option<u64> {
+    fn nearer_leader(&self, view: &View, own: &Capabilities, followers: &BTreeMap<u64, Capabilities>) -> Option<u64> {
         let Asker { node, first, last } = (*self.asker.lock())?;
         // Between two levels if there is a pause, so that no request waits for the transfer.
         let is_quiet = last.elapsed() >= self.times.deadline;
-        let needed = self
-            .times
-            .transfer_interval
-            .saturating_mul(if is_quiet { 1 } else { 2 });
+        let needed = self.times.transfer_interval.saturating_mul(if is_quiet { 1 } else { 2 });
         let is_far = view.peers.get(&node)?.distance() > FORWARDING_MAX;
-        let is_able = followers
-            .get(&node)?
-            .criteria()
-            .is_superset(&own.criteria());
+        let is_able = followers.get(&node)?.criteria().is_superset(&own.criteria());
         // A node that fails again and again, such as one with an SD card, must not get the leadership back each time.
         let mut tried_at = self.nearer_at.lock();
         let was_tried = tried_at.is_some_and(|at| at.elapsed() < RETURN_AFTER);
@@ -174,10 +154,7 @@ impl Inner {
     fn has_listened(&self, raft_node: &RaftNode) -> bool {
         let reaches_majority = || {
             let view = self.view.borrow();
-            let reached = view
-                .alive(peer_timeout(&self.times))
-                .len()
-                .saturating_add(1);
+            let reached = view.alive(peer_timeout(&self.times)).len().saturating_add(1);
             reached.saturating_mul(2) > view.voters.len()
         };
         if raft_node.may_lead.load(Ordering::Relaxed) {
@@ -208,10 +185,7 @@ async fn agree_on_format(cluster: &Cluster, replica: &Replica) {
     };
     if let Some(format) = next_format(agreed, &voters) {
         let deadline = after(cluster.0.times.deadline);
-        match replica
-            .propose(OperatorCommand::Format { format }, deadline)
-            .await
-        {
+        match replica.propose(OperatorCommand::Format { format }, deadline).await {
             Ok(committed) => {
                 tracing::info!(format, entry = %committed.entry, "the nodes use a new log format")
             }
@@ -232,14 +206,9 @@ impl Cluster {
     /// Notes a request that came through this follower, or directly.
     pub(crate) fn note_request(&self, follower: Option<u64>) {
         let (mut asker, now) = (self.0.asker.lock(), Instant::now());
-        let is_same =
-            |it: &Asker| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
+        let is_same = |it: &Asker| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
         let first = asker.filter(is_same).map_or(now, |it| it.first);
-        *asker = follower.map(|node| Asker {
-            node,
-            first,
-            last: now,
-        });
+        *asker = follower.map(|node| Asker { node, first, last: now });
     }
 
     /// Transfers leadership to the voter that can do most, and waits until another node leads. This
@@ -261,9 +230,7 @@ impl Cluster {
             // A new leader learns only with the first heartbeat which nodes follow it, and a node that has just
             // restarted is trusted within a second.
             let alive = now.alive(peer_timeout(&self.0.times));
-            if transfer_target(&alive).is_none()
-                || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(())))
-            {
+            if transfer_target(&alive).is_none() || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(()))) {
                 return Err(TransferError::Nobody);
             }
         };
@@ -297,11 +264,7 @@ impl Cluster {
         let alive = self.0.view.borrow().alive(peer_timeout(&self.0.times));
         let later = alive.range((Bound::Excluded(to), Bound::Unbounded));
         let next = later.chain(&alive).next().map_or(to, |(id, _)| *id);
-        tracing::warn!(
-            to,
-            next,
-            "a node did not take over in time; asking the next one"
-        );
+        tracing::warn!(to, next, "a node did not take over in time; asking the next one");
         self.start_transfer(raft_node, next).await;
         true
     }

@@ -51,10 +51,7 @@ impl RaftNode {
     pub(super) fn members(&self) -> BTreeMap<u64, Member> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
-        let mut members: BTreeMap<_, _> = membership
-            .nodes()
-            .map(|(id, member)| (*id, member.clone()))
-            .collect();
+        let mut members: BTreeMap<_, _> = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
         if !members.contains_key(&self.binding.me) {
             members.extend(self.binding.members.clone());
         }
@@ -86,8 +83,7 @@ impl RaftNode {
     pub(super) fn is_removed(&self, id: u64) -> bool {
         let state = self.replica.state();
         let node = state.nodes.get(&id);
-        node.is_some_and(|node| node.status == NodeStatus::Removed)
-            && !mutant::active(Mutant::RemovedNodeTrusted)
+        node.is_some_and(|node| node.status == NodeStatus::Removed) && !mutant::active(Mutant::RemovedNodeTrusted)
     }
 
     /// Makes a leader send to a peer that is back, without waiting for a back-off or the next heartbeat.
@@ -99,10 +95,8 @@ impl RaftNode {
     /// Returns the leadership of this node, if it leads.
     pub(super) fn leadership(&self) -> Option<Leadership> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        (metrics.state == ServerState::Leader).then_some(Leadership {
-            vote: metrics.vote,
-            committed: metrics.local_committed,
-        })
+        (metrics.state == ServerState::Leader)
+            .then_some(Leadership { vote: metrics.vote, committed: metrics.local_committed })
     }
 }
 
@@ -157,19 +151,11 @@ impl Inner {
             clock: (self.clock)(),
             more,
         };
-        NumberedHello {
-            sequence: *sequence,
-            hello,
-        }
+        NumberedHello { sequence: *sequence, hello }
     }
 
     /// Decides whether to trust the sender of a hello.
-    pub(super) fn receive_hello(
-        &self,
-        raft_node: &RaftNode,
-        peer: Peer,
-        hello: &NumberedHello,
-    ) -> PeerTrust {
+    pub(super) fn receive_hello(&self, raft_node: &RaftNode, peer: Peer, hello: &NumberedHello) -> PeerTrust {
         if raft_node.is_removed(peer.id) {
             return PeerTrust::Removed;
         }
@@ -190,9 +176,7 @@ impl Inner {
         let committed = &metrics.committed_membership_config;
         let mut states = self.peers.all();
         let others = members.keys().filter(|id| **id != me);
-        let peers: BTreeMap<_, _> = others
-            .map(|id| (*id, states.remove(id).unwrap_or_default()))
-            .collect();
+        let peers: BTreeMap<_, _> = others.map(|id| (*id, states.remove(id).unwrap_or_default())).collect();
         // By then, the others have noticed it too, and said so in their hellos.
         let silent_after = peer_timeout(&self.times).saturating_mul(3);
         let silent = peers.iter().filter(|(_, peer)| {
@@ -207,11 +191,7 @@ impl Inner {
             Some((*id, (hello.applied?, hello.state?)))
         });
         let state = raft_node.replica.state();
-        let state_check = state_check::check(
-            |entry| state.hash_at(entry),
-            &reported.collect(),
-            voters.len(),
-        );
+        let state_check = state_check::check(|entry| state.hash_at(entry), &reported.collect(), voters.len());
         let acked = metrics.heartbeat.iter().flatten();
         let acked = acked.filter_map(|(id, at)| Some((*id, ago(at.as_ref()?.elapsed())?)));
         View {

@@ -34,10 +34,7 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
         let metrics = raft_node.raft.metrics().borrow_watched().clone();
         let change = match metrics.state {
             ServerState::Leader => leader.next(&cluster, &raft_node, &metrics),
-            ServerState::Learner
-            | ServerState::Follower
-            | ServerState::Candidate
-            | ServerState::Shutdown => {
+            ServerState::Learner | ServerState::Follower | ServerState::Candidate | ServerState::Shutdown => {
                 leader = Leader::default();
                 None
             }
@@ -45,12 +42,8 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
         if let Some(change) = change {
             tracing::info!(%change, "changing the membership");
             let last_membership_log_id = *metrics.membership_config.log_id();
-            let unchanged = Precondition::LastMembershipLogId {
-                last_membership_log_id,
-            };
-            let changing = raft_node
-                .raft
-                .change_membership_if(change, true, [unchanged]);
+            let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };
+            let changing = raft_node.raft.change_membership_if(change, true, [unchanged]);
             // After any error, the next step follows from the state again.
             match timeout(cluster.0.times.operator_deadline, changing).await {
                 Ok(Ok(_)) => {}
@@ -74,12 +67,7 @@ struct Leader {
 
 impl Leader {
     /// Returns the next change, if one is possible now.
-    fn next(
-        &mut self,
-        cluster: &Cluster,
-        raft_node: &RaftNode,
-        metrics: &RaftMetrics<Types>,
-    ) -> Option<Change> {
+    fn next(&mut self, cluster: &Cluster, raft_node: &RaftNode, metrics: &RaftMetrics<Types>) -> Option<Change> {
         let committed = std::mem::replace(&mut self.committed, metrics.local_committed);
         if metrics.membership_config != metrics.committed_membership_config {
             return None;
@@ -112,12 +100,7 @@ impl Leader {
 
     /// Returns the leaving nodes that no longer vote and do not respond. A node that responds gets
     /// some time to finish its requests and to store that it was removed.
-    fn gone(
-        &mut self,
-        cluster: &Cluster,
-        nodes: &BTreeMap<u64, NodeRecord>,
-        membership: &Membership,
-    ) -> BTreeSet<u64> {
+    fn gone(&mut self, cluster: &Cluster, nodes: &BTreeMap<u64, NodeRecord>, membership: &Membership) -> BTreeSet<u64> {
         let times = &cluster.0.times;
         let silent = peer_timeout(times).saturating_mul(2);
         let view = cluster.0.view.borrow();
@@ -164,9 +147,7 @@ fn next_step(
     if !staying.contains(&me) && staying.iter().any(|id| voters.contains(id)) {
         return None;
     }
-    let new = nodes.iter().filter(|(id, node)| {
-        node.status == NodeStatus::Joining && membership.get_node(id).is_none()
-    });
+    let new = nodes.iter().filter(|(id, node)| node.status == NodeStatus::Joining && membership.get_node(id).is_none());
     let new: BTreeMap<_, _> = new.map(|(id, node)| (*id, node.member.clone())).collect();
     if !new.is_empty() {
         return Some(Step::Change(Change::AddNodes(new)));
@@ -249,18 +230,10 @@ mod tests {
     use NodeStatus::{Joining, Leaving, Removed, Voter};
 
     fn member(id: u64) -> Member {
-        Member {
-            address: format!("n{id}:7101"),
-            fingerprint: Fingerprint([u8::try_from(id).unwrap(); 32]),
-        }
+        Member { address: format!("n{id}:7101"), fingerprint: Fingerprint([u8::try_from(id).unwrap(); 32]) }
     }
 
-    fn step(
-        nodes: &[(u64, NodeStatus)],
-        voters: &[&[u64]],
-        listed: &[u64],
-        gone: &[u64],
-    ) -> Option<Step> {
+    fn step(nodes: &[(u64, NodeStatus)], voters: &[&[u64]], listed: &[u64], gone: &[u64]) -> Option<Step> {
         let nodes = nodes.iter().map(|(id, status)| {
             let (member, status) = (member(*id), *status);
             (*id, NodeRecord { member, status })
@@ -268,12 +241,7 @@ mod tests {
         let sets = voters.iter().map(|set| set.iter().copied().collect());
         let listed: BTreeMap<_, _> = listed.iter().map(|id| (*id, member(*id))).collect();
         let membership = Membership::new(sets.collect(), listed).unwrap();
-        next_step(
-            &nodes.collect(),
-            &membership,
-            1,
-            &gone.iter().copied().collect(),
-        )
+        next_step(&nodes.collect(), &membership, 1, &gone.iter().copied().collect())
     }
 
     #[test]
@@ -292,13 +260,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_change_of_voters_is_completed_first() {
-        let goal = [
-            (1, Voter),
-            (2, Leaving),
-            (3, Leaving),
-            (4, Joining),
-            (5, Joining),
-        ];
+        let goal = [(1, Voter), (2, Leaving), (3, Leaving), (4, Joining), (5, Joining)];
         let complete = Some(Step::Change(BTreeSet::from([1, 2, 4]).into()));
         let sets: [&[u64]; 2] = [&[1, 2, 3], &[1, 2, 4]];
         assert_eq!(step(&goal, &sets, &[1, 2, 3, 4], &[3]), complete);

@@ -22,10 +22,7 @@ pub mod view;
 mod view_loop;
 
 #[cfg(test)]
-#[expect(
-    clippy::arithmetic_side_effects,
-    reason = "a deadline of a test is near"
-)]
+#[expect(clippy::arithmetic_side_effects, reason = "a deadline of a test is near")]
 pub(crate) mod tests;
 
 use std::collections::BTreeMap;
@@ -266,10 +263,7 @@ impl Cluster {
 }
 
 /// Returns the records whose turn it is in a hello. It has at most 16 of a kind.
-pub(crate) fn some<I: ExactSizeIterator + Clone>(
-    all: I,
-    turn: usize,
-) -> impl Iterator<Item = I::Item> {
+pub(crate) fn some<I: ExactSizeIterator + Clone>(all: I, turn: usize) -> impl Iterator<Item = I::Item> {
     let count = all.len().min(16);
     let first = turn.wrapping_mul(count).checked_rem(all.len());
     all.cycle().skip(first.unwrap_or(0)).take(count)
@@ -297,10 +291,7 @@ impl Inner {
     fn own_capabilities(&self) -> Capabilities {
         let view = self.view.borrow();
         let reached_by = view.me.map(|me| view.reached_by(me));
-        Capabilities {
-            reached_by: reached_by.unwrap_or_default(),
-            ..self.capabilities.borrow().clone()
-        }
+        Capabilities { reached_by: reached_by.unwrap_or_default(), ..self.capabilities.borrow().clone() }
     }
 
     fn leave(&self) -> ExitError {

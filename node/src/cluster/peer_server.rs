@@ -22,9 +22,7 @@ use super::member::RaftNode;
 use super::requests::ForwardedRequest;
 use crate::peers::link::split_snapshot;
 use crate::peers::peer_table::{Leadership, NumberedHello};
-use crate::peers::transport::{
-    CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind,
-};
+use crate::peers::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 use crate::peers::trust::PeerTrust;
 
 /// The response to a hello.
@@ -42,11 +40,7 @@ impl PeerService for Weak<Inner> {
         running(self)?.check_sender(peer, kind, boot).map(drop)
     }
 
-    fn handle(
-        &self,
-        peer: Peer,
-        request: PeerRequest,
-    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let node = Self::clone(self);
         Box::pin(async move {
             if request.kind == RequestKind::Watch {
@@ -85,12 +79,7 @@ impl Inner {
     }
 
     /// Checks that the sender is trusted. Anyone with a pinned key may send a hello, or ask to join.
-    fn check_sender(
-        &self,
-        peer: Peer,
-        kind: RequestKind,
-        boot: Boot,
-    ) -> Result<&RaftNode, CallError> {
+    fn check_sender(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<&RaftNode, CallError> {
         let raft_node = self.joined()?;
         if self.is_stopping() {
             return Err(not_handled("this node has an order to stop"));
@@ -109,9 +98,7 @@ impl Inner {
         // be all that shows the other nodes that the disk is old.
         match self.peers.trusts_this_node(peer.id) {
             true => Ok(raft_node),
-            false => Err(not_handled(
-                "this node does not know yet whether it is trusted",
-            )),
+            false => Err(not_handled("this node does not know yet whether it is trusted")),
         }
     }
 
@@ -132,12 +119,8 @@ impl Inner {
                 codec::encode(&HelloReply { trust, hello }).map_err(not_handled)
             }
             // Tells a node that an operator has added to which cluster it belongs.
-            RequestKind::Join => {
-                codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled)
-            }
-            RequestKind::Stop | RequestKind::Card => {
-                Err(not_handled("this request is for strangers"))
-            }
+            RequestKind::Join => codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled),
+            RequestKind::Stop | RequestKind::Card => Err(not_handled("this request is for strangers")),
             RequestKind::Watch => Err(not_handled("this request has no response")),
             RequestKind::Raft => self.handle_raft(raft_node, peer, &body).await,
             RequestKind::Snapshot => install_snapshot(raft_node, peer, &body).await,
@@ -148,12 +131,7 @@ impl Inner {
         }
     }
 
-    async fn handle_raft(
-        &self,
-        raft_node: &RaftNode,
-        peer: Peer,
-        body: &[u8],
-    ) -> Result<Vec<u8>, CallError> {
+    async fn handle_raft(&self, raft_node: &RaftNode, peer: Peer, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let request: Request = codec::decode_form(body).map_err(not_handled)?;
         check_same_sender(peer, request.sender())?;
         if let Request::Vote(r) | Request::PreVote(r) = &request {
@@ -183,19 +161,14 @@ impl Inner {
                 let LeaderId { term, voted_for } = r.vote.leader_id;
                 let vote = raft.vote(r).await.map_err(not_handled)?;
                 if vote.vote_granted {
-                    raft_node.replica.auditor().emit(|| AuditEvent::Vote {
-                        term,
-                        candidate: voted_for,
-                    });
+                    raft_node.replica.auditor().emit(|| AuditEvent::Vote { term, candidate: voted_for });
                 }
                 Response::Vote(vote)
             }
             Request::PreVote(r) => Response::Vote(self.pre_vote(raft_node, r).await?),
-            Request::TransferLeader(r) => raft
-                .handle_transfer_leader(r)
-                .await
-                .map(Response::TransferLeader)
-                .map_err(not_handled)?,
+            Request::TransferLeader(r) => {
+                raft.handle_transfer_leader(r).await.map(Response::TransferLeader).map_err(not_handled)?
+            }
             Request::Snapshot { .. } => {
                 return Err(not_handled("a snapshot must be sent to its own path"));
             }
@@ -204,29 +177,21 @@ impl Inner {
     }
 }
 
-async fn install_snapshot(
-    raft_node: &RaftNode,
-    peer: Peer,
-    body: &[u8],
-) -> Result<Vec<u8>, CallError> {
+async fn install_snapshot(raft_node: &RaftNode, peer: Peer, body: &[u8]) -> Result<Vec<u8>, CallError> {
     let (request, data) = split_snapshot(body).ok_or_else(|| not_handled("truncated snapshot"))?;
     let request: Request = codec::decode_form(request).map_err(not_handled)?;
     check_same_sender(peer, request.sender())?;
     let Request::Snapshot { vote, meta, .. } = request else {
         return Err(not_handled("this request is for snapshots only"));
     };
-    let snapshot = SnapshotOf::<Types, _> {
-        meta,
-        snapshot: data.to_vec(),
-    };
+    let snapshot = SnapshotOf::<Types, _> { meta, snapshot: data.to_vec() };
     let installed = raft_node.raft.install_full_snapshot(vote, snapshot).await;
     let response = Response::Snapshot(installed.map_err(not_handled)?);
     codec::encode_form(&response).map_err(not_handled)
 }
 
 fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {
-    node.upgrade()
-        .ok_or_else(|| not_handled("this node is shutting down"))
+    node.upgrade().ok_or_else(|| not_handled("this node is shutting down"))
 }
 
 /// **Invariant:** the key of the connection says who sent a message, not the message.
@@ -234,10 +199,7 @@ fn check_same_sender(peer: Peer, sender: u64) -> Result<(), CallError> {
     if sender == peer.id {
         return Ok(());
     }
-    Err(CallError::NotHandled(format!(
-        "message of node {sender} on a connection of node {}",
-        peer.id
-    )))
+    Err(CallError::NotHandled(format!("message of node {sender} on a connection of node {}", peer.id)))
 }
 
 pub(super) fn not_handled(error: impl ToString) -> CallError {

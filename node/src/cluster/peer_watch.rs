@@ -42,12 +42,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
         old.for_each(|(_, (_, task))| task.abort());
         while tasks.try_join_next().is_some() {}
         for (id, boot) in boots {
-            let start = || {
-                (
-                    boot,
-                    tasks.spawn(within(watch(Arc::clone(&inner), id, boot))),
-                )
-            };
+            let start = || (boot, tasks.spawn(within(watch(Arc::clone(&inner), id, boot))));
             watched.entry(id).or_insert_with(start);
         }
         if view.changed().await.is_err() {
@@ -73,9 +68,7 @@ impl Inner {
             return false;
         };
         let (clients, since) = (&self.clients, Instant::now());
-        let watched = clients
-            .call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX)
-            .await;
+        let watched = clients.call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX).await;
         if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
             return false;
         }

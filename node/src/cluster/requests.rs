@@ -64,11 +64,7 @@ pub struct Forwarded {
 /// The part of a node that has its keys.
 pub trait KeyHolder: Send + Sync {
     /// Handles a request that was made on this node or forwarded to it.
-    fn sign(
-        self: Arc<Self>,
-        request: SignerRequest,
-        forwarded: Option<Forwarded>,
-    ) -> BoxFuture<'static, Reply>;
+    fn sign(self: Arc<Self>, request: SignerRequest, forwarded: Option<Forwarded>) -> BoxFuture<'static, Reply>;
 
     /// Returns whether this node can sign with these keys.
     fn key_status(&self, keys: &[PublicKeyHash]) -> Vec<KeyStatus>;
@@ -104,47 +100,29 @@ impl Cluster {
         key: PublicKeyHash,
         step: Delivery,
     ) -> Result<Result<Receipt, String>, CallError> {
-        self.call(to, ForwardedAction::Receive(key, step), REMAINING_MAX)
-            .await
+        self.call(to, ForwardedAction::Receive(key, step), REMAINING_MAX).await
     }
 
     /// Forwards a request for a signature to node `to`.
     ///
     /// # Errors
     /// Returns an error if there is no reply.
-    pub async fn forward(
-        &self,
-        to: u64,
-        request: &SignerRequest,
-        remaining: Duration,
-    ) -> Result<Reply, CallError> {
-        self.call(to, ForwardedAction::Sign(request.clone()), remaining)
-            .await
+    pub async fn forward(&self, to: u64, request: &SignerRequest, remaining: Duration) -> Result<Reply, CallError> {
+        self.call(to, ForwardedAction::Sign(request.clone()), remaining).await
     }
 
     /// Asks node `to` for its parts of a signature.
     ///
     /// # Errors
     /// Returns why there are none.
-    pub async fn parts(
-        &self,
-        to: u64,
-        request: PartRequest,
-        remaining: Duration,
-    ) -> Result<Parts, String> {
+    pub async fn parts(&self, to: u64, request: PartRequest, remaining: Duration) -> Result<Parts, String> {
         let parts = self.call(to, ForwardedAction::Parts(request), remaining);
         parts.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
     /// Asks node `to` for its shares.
-    pub(super) async fn shares(
-        &self,
-        to: u64,
-        delete_old: bool,
-        remaining: Duration,
-    ) -> Result<NodeShares, CallError> {
-        self.call(to, ForwardedAction::Shares { delete_old }, remaining)
-            .await
+    pub(super) async fn shares(&self, to: u64, delete_old: bool, remaining: Duration) -> Result<NodeShares, CallError> {
+        self.call(to, ForwardedAction::Shares { delete_old }, remaining).await
     }
 
     /// Asks node `to` whether it can sign with these keys.
@@ -157,8 +135,7 @@ impl Cluster {
         keys: &[PublicKeyHash],
         remaining: Duration,
     ) -> Result<Vec<KeyStatus>, CallError> {
-        self.call(to, ForwardedAction::KeyStatus(keys.to_vec()), remaining)
-            .await
+        self.call(to, ForwardedAction::KeyStatus(keys.to_vec()), remaining).await
     }
 
     /// Commits an operator's command, on this node or through the leader, and applies it here: a
@@ -168,11 +145,7 @@ impl Cluster {
     /// # Errors
     /// Returns an error if the command is not known to be committed. It names a generation, so it
     /// may be sent again.
-    pub async fn propose(
-        &self,
-        command: OperatorCommand,
-        deadline: Instant,
-    ) -> Result<Committed, CommitError> {
+    pub async fn propose(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, CommitError> {
         let mut view = self.view();
         loop {
             let (raft_node, leader) = self.raft_node_and_leader(deadline).await?;
@@ -194,10 +167,11 @@ impl Cluster {
                     timeout_at(pause, view.wait_for(moved)).await.ok();
                 }
                 // A new cluster agrees on the newest format as soon as all its nodes know each other.
-                Ok(Committed {
-                    outcome: ApplyOutcome::Refused(Refusal::FormatNotAgreed { .. }),
-                    ..
-                }) if Instant::now() < deadline => sleep(self.0.times.heartbeat).await,
+                Ok(Committed { outcome: ApplyOutcome::Refused(Refusal::FormatNotAgreed { .. }), .. })
+                    if Instant::now() < deadline =>
+                {
+                    sleep(self.0.times.heartbeat).await
+                }
                 Ok(committed) => {
                     let index = committed.entry.index;
                     raft_node.replica.applied(index, deadline).await;
@@ -224,17 +198,12 @@ impl Cluster {
             .await
             .unwrap_or(Err(CommitError::NotLeader { leader: None }));
         match index? {
-            Some(index) if !raft_node.replica.applied(index, deadline).await => {
-                Err(CommitError::TimedOut)
-            }
+            Some(index) if !raft_node.replica.applied(index, deadline).await => Err(CommitError::TimedOut),
             Some(_) | None => Ok(()),
         }
     }
 
-    async fn raft_node_and_leader(
-        &self,
-        deadline: Instant,
-    ) -> Result<(&RaftNode, u64), CommitError> {
+    async fn raft_node_and_leader(&self, deadline: Instant) -> Result<(&RaftNode, u64), CommitError> {
         let leader = self.wait_for_leader(deadline).await;
         let raft_node = self.0.joined().ok().zip(leader);
         raft_node.ok_or(CommitError::NotLeader { leader: None })
@@ -253,35 +222,24 @@ impl Cluster {
             return Err(not_handled("a node does not forward to itself"));
         }
         let members = raft_node.members();
-        let member = members
-            .get(&to)
-            .ok_or_else(|| not_handled("no such member"))?;
+        let member = members.get(&to).ok_or_else(|| not_handled("no such member"))?;
         let request = ForwardedRequest { remaining, action };
         let body = codec::encode(&request).map_err(|error| not_handled(&error.to_string()))?;
         let clients = &self.0.clients;
-        let response = clients
-            .call_trusted(to, member, RequestKind::Forward, body, remaining)
-            .await?;
+        let response = clients.call_trusted(to, member, RequestKind::Forward, body, remaining).await?;
         codec::decode(&response).map_err(|error| CallError::Unknown(error.to_string()))
     }
 }
 
 impl Inner {
     /// Handles a request that node `from` forwarded, and returns the encoded response.
-    pub(super) async fn handle_forwarded(
-        &self,
-        request: ForwardedRequest,
-        from: u64,
-    ) -> Result<Vec<u8>, CallError> {
+    pub(super) async fn handle_forwarded(&self, request: ForwardedRequest, from: u64) -> Result<Vec<u8>, CallError> {
         let replica = &self.joined()?.replica;
         let remaining = request.remaining.min(REMAINING_MAX);
         let deadline = after(remaining);
         let keys = || {
             let text = "this node does not sign now: it is starting or shutting down";
-            self.key_holder
-                .lock()
-                .clone()
-                .ok_or_else(|| CallError::NotHandled(text.to_owned()))
+            self.key_holder.lock().clone().ok_or_else(|| CallError::NotHandled(text.to_owned()))
         };
         let response = match request.action {
             ForwardedAction::Sign(request) => {
@@ -289,27 +247,13 @@ impl Inner {
                 codec::encode(&keys()?.sign(request, forwarded).await)
             }
             ForwardedAction::KeyStatus(hashes) => codec::encode(&keys()?.key_status(&hashes)),
-            ForwardedAction::Parts(request) => {
-                codec::encode(&keys()?.parts(from, request, deadline).await)
-            }
-            ForwardedAction::Shares { delete_old } => {
-                codec::encode(&keys()?.shares(delete_old).await)
-            }
-            ForwardedAction::Propose(command) => {
-                codec::encode(&replica.propose(command, deadline).await)
-            }
+            ForwardedAction::Parts(request) => codec::encode(&keys()?.parts(from, request, deadline).await),
+            ForwardedAction::Shares { delete_old } => codec::encode(&keys()?.shares(delete_old).await),
+            ForwardedAction::Propose(command) => codec::encode(&replica.propose(command, deadline).await),
             ForwardedAction::Receive(key, step) => {
-                let receiver = self
-                    .key_receiver
-                    .get()
-                    .and_then(|receiver| receiver.upgrade());
+                let receiver = self.key_receiver.get().and_then(|receiver| receiver.upgrade());
                 let starting = || CallError::NotHandled("this node is starting".to_owned());
-                codec::encode(
-                    &receiver
-                        .ok_or_else(starting)?
-                        .receive(from, key, step)
-                        .await,
-                )
+                codec::encode(&receiver.ok_or_else(starting)?.receive(from, key, step).await)
             }
             ForwardedAction::Confirm => {
                 let confirmed = replica.confirm(deadline).await;

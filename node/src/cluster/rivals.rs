@@ -145,22 +145,12 @@ impl Inner {
             let members = view.members.iter();
             let members = members.map(|(id, member)| (view.peers.get(id), member.fingerprint));
             let trusted = members.clone().filter(|(peer, _)| {
-                peer.is_some_and(|peer| {
-                    responds(peer, &self.times) && peer.running_boot().is_some()
-                })
+                peer.is_some_and(|peer| responds(peer, &self.times) && peer.running_boot().is_some())
             });
             let trusted = trusted.map(|(_, key)| key).chain([me]).collect();
             (view.cluster, members.map(|(_, key)| key).collect(), trusted)
         };
-        let read = |state: &State| {
-            read(&Side {
-                cluster,
-                state,
-                me,
-                members,
-                trusted,
-            })
-        };
+        let read = |state: &State| read(&Side { cluster, state, me, members, trusted });
         let Some(raft_node) = self.raft_node.get() else {
             return read(&State::default());
         };
@@ -199,9 +189,7 @@ impl Inner {
     /// Returns the cards that this node has just got, and the proofs that still wait for their entry.
     fn own_cards(&self, side: &Side<'_>) -> Vec<Arc<Met>> {
         let mut cards = self.rivals.cards.lock();
-        cards.retain(|_, kept| {
-            kept.at.elapsed() < MEETING_TIME || kept.met.weight(side) >= Some(Verdict::Disable)
-        });
+        cards.retain(|_, kept| kept.at.elapsed() < MEETING_TIME || kept.met.weight(side) >= Some(Verdict::Disable));
         cards.values().map(|kept| Arc::clone(&kept.met)).collect()
     }
 
@@ -211,12 +199,8 @@ impl Inner {
             let view = self.view.borrow();
             let peers = view.peers.values().filter(|it| responds(it, &self.times));
             let passed = peers.filter_map(|peer| peer.trusted_hello()?.more.get(&TAG));
-            let passed =
-                passed.flat_map(|bytes| codec::decode::<Vec<Met>>(bytes).unwrap_or_default());
-            passed
-                .filter(|met| met.card.is_valid())
-                .map(Arc::new)
-                .collect()
+            let passed = passed.flat_map(|bytes| codec::decode::<Vec<Met>>(bytes).unwrap_or_default());
+            passed.filter(|met| met.card.is_valid()).map(Arc::new).collect()
         };
         if cards.is_empty() && self.rivals.cards.lock().is_empty() {
             return T::default();
@@ -237,8 +221,7 @@ impl Inner {
                 let (mut passed, mut light) = (Met::clone(met), 0..PASSED_MAX);
                 passed.card.claims.retain(|claim| {
                     let verdict = side.weigh(met.sender, &met.card, claim);
-                    verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some())
-                        && room.next().is_some()
+                    verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some()) && room.next().is_some()
                 });
                 (!passed.card.claims.is_empty()).then_some(passed)
             });
@@ -270,17 +253,10 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns an error if one still does after the time for an election, or if this cluster gives way.
-    pub(crate) async fn wait_for_rivals(
-        &self,
-        key: PublicKeyHash,
-        message: &ConsensusMessage,
-    ) -> Result<(), Failed> {
+    pub(crate) async fn wait_for_rivals(&self, key: PublicKeyHash, message: &ConsensusMessage) -> Result<(), Failed> {
         let (inner, chain, level) = (&self.0, message.chain(), message.level_round().level);
         let end = after(self.stretch(inner.times.leader_wait, 3));
-        while let Some(rival) = inner
-            .rival(key, chain)
-            .filter(|it| it.verdict >= Verdict::GiveWay)
-        {
+        while let Some(rival) = inner.rival(key, chain).filter(|it| it.verdict >= Verdict::GiveWay) {
             let (is_leader, leader) = {
                 let view = inner.view.borrow();
                 (view.is_leader, view.leader)
@@ -289,8 +265,7 @@ impl Cluster {
                 return Err(Failed::NotLeader { leader });
             }
             if rival.verdict == Verdict::GiveWay {
-                let ours =
-                    inner.with_side(|side| Claim::of(key, side.state.keys.get(&key)?, Some(chain)));
+                let ours = inner.with_side(|side| Claim::of(key, side.state.keys.get(&key)?, Some(chain)));
                 return match ours.is_some_and(|ours| inner.rivals.gives_way(&ours, chain, level)) {
                     true => Err(rival.into()),
                     false => Ok(()),
@@ -307,14 +282,11 @@ impl Cluster {
     /// Returns a failure in place of a refusal, if the key does not sign here and another cluster with a majority says that
     /// it signs there. A load balancer then tries the next node, which it would not do after a refusal.
     pub(crate) fn signed_elsewhere(&self, refused: &Refused) -> Option<Failed> {
-        let is_silent = matches!(
-            refused.refusal,
-            Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. }
-        );
+        let is_silent =
+            matches!(refused.refusal, Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. });
         let (chain, ..) = refused.consensus.filter(|_| is_silent)?;
         let rival = self.0.rival(refused.key, chain);
-        let rival =
-            rival.filter(|rival| !matches!(rival.verdict, Verdict::Stranded | Verdict::Warn));
+        let rival = rival.filter(|rival| !matches!(rival.verdict, Verdict::Stranded | Verdict::Warn));
         rival.map(Failed::from)
     }
 
@@ -323,11 +295,9 @@ impl Cluster {
         self.0.with_cards(|side, cards| {
             let proofs = cards.iter().flat_map(|met| {
                 let Met { sender, card } = &**met;
-                let is_proof =
-                    |claim: &&Claim| side.weigh(*sender, card, claim) == Some(Verdict::Disable);
+                let is_proof = |claim: &&Claim| side.weigh(*sender, card, claim) == Some(Verdict::Disable);
                 let claims = card.claims.iter().filter(is_proof);
-                let proofs =
-                    claims.filter_map(|claim| Some((card.address.clone(), claim.last.clone()?)));
+                let proofs = claims.filter_map(|claim| Some((card.address.clone(), claim.last.clone()?)));
                 proofs.collect::<Vec<_>>()
             });
             proofs.collect()

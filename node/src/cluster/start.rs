@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
-    BootstrapError, Capabilities, Cluster, Inner, Setup, View, hello_loop, join, leader_watch,
-    leadership, membership, peer_timeout, peer_watch, progress, raft_config, rivals, view_loop,
+    BootstrapError, Capabilities, Cluster, Inner, Setup, View, hello_loop, join, leader_watch, leadership, membership,
+    peer_timeout, peer_watch, progress, raft_config, rivals, view_loop,
 };
 use crate::config::{DISTANCE_MAX, Times, stretch};
 use crate::exit::{Exit, ExitError};
@@ -45,15 +45,7 @@ impl Cluster {
     /// # Errors
     /// Returns an error with the exit code of the process.
     pub async fn start(setup: Setup) -> Result<Self, ExitError> {
-        let Setup {
-            data_dir,
-            transport,
-            times,
-            snapshots,
-            clock,
-            audit,
-            address,
-        } = setup;
+        let Setup { data_dir, transport, times, snapshots, clock, audit, address } = setup;
         let peers = PeerTable::new(data_dir.peer_records().clone(), peer_timeout(&times));
         let clients = Clients {
             transport: Arc::clone(&transport),
@@ -128,10 +120,7 @@ impl Cluster {
             self.join(binding.clone()).await?;
         }
         let initialized = self.initialize(&binding).await?;
-        Ok(Bootstrapped {
-            binding,
-            initialized,
-        })
+        Ok(Bootstrapped { binding, initialized })
     }
 
     async fn initialize(&self, binding: &ClusterBinding) -> Result<bool, ExitError> {
@@ -161,25 +150,22 @@ impl Cluster {
         let auditor = Auditor::new(binding.me, inner.audit.clone());
         let (log, machine) = run_blocking(|| {
             let log = inner.data_dir.open_store(&auditor)?;
-            let machine = StateMachine::open(log.clone())
-                .map_err(|error| view_loop::storage_error(error.to_string()))?;
+            let machine =
+                StateMachine::open(log.clone()).map_err(|error| view_loop::storage_error(error.to_string()))?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
         })?;
         let reader = machine.reader();
         let whole = reader.with_whole_log(&log);
         let at_start = whole.map_err(|error| view_loop::storage_error(error.to_string()))?;
         let network = Links(inner.clients.clone(), log.clone());
-        let raft = Raft::new(binding.me, config, network, log.clone(), machine)
-            .await
-            .map_err(|fatal| {
-                let stopped = || ExitError::new(Exit::Damaged, "Raft did not start");
-                view_loop::exit_error(&fatal).unwrap_or_else(stopped)
-            })?;
+        let raft = Raft::new(binding.me, config, network, log.clone(), machine).await.map_err(|fatal| {
+            let stopped = || ExitError::new(Exit::Damaged, "Raft did not start");
+            view_loop::exit_error(&fatal).unwrap_or_else(stopped)
+        })?;
         let clock = Clock::clone(&inner.clock);
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
         // Another cluster can have only the keys that are enabled here.
-        let listens = at_start.0.keys.values().any(|key| key.enabled)
-            && !mutant::active(Mutant::NoWaitAtStart);
+        let listens = at_start.0.keys.values().any(|key| key.enabled) && !mutant::active(Mutant::NoWaitAtStart);
         let raft_node = Arc::new(RaftNode {
             binding,
             raft,
@@ -200,14 +186,8 @@ impl Cluster {
         inner.spawn(hello_loop::run(Arc::clone(inner), Arc::clone(&raft_node)));
         inner.spawn(leadership::run(self.clone(), Arc::clone(&raft_node)));
         inner.spawn(leader_watch::run(Arc::clone(inner), Arc::clone(&raft_node)));
-        inner.spawn(leader_watch::beat(
-            Arc::clone(inner),
-            Arc::clone(&raft_node),
-        ));
-        inner.spawn(progress::keep_busy(
-            Arc::clone(inner),
-            Arc::clone(&raft_node),
-        ));
+        inner.spawn(leader_watch::beat(Arc::clone(inner), Arc::clone(&raft_node)));
+        inner.spawn(progress::keep_busy(Arc::clone(inner), Arc::clone(&raft_node)));
         inner.spawn(peer_watch::run(Arc::clone(inner)));
         inner.spawn(rivals::run(self.clone()));
         inner.spawn(rivals::keep(Arc::clone(inner)));

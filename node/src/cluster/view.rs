@@ -125,17 +125,13 @@ impl View {
     pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
         let (mut working, majority) = (self.responding(own, times), self.majority()?);
         working.len().checked_sub(majority)?;
-        working
-            .retain(|id, _| self.followed_leader(times).is_some() && !self.stuck.contains_key(id));
+        working.retain(|id, _| self.followed_leader(times).is_some() && !self.stuck.contains_key(id));
         let partners = |id: u64, among: &BTreeMap<u64, Capabilities>| {
             let is_linked = |other: u64| {
-                (self.reaches(id, other) && self.reaches(other, id))
-                    || mutant::active(Mutant::ReachNotChecked)
+                (self.reaches(id, other) && self.reaches(other, id)) || mutant::active(Mutant::ReachNotChecked)
             };
             let trusted = self.trusted_by(id).into_iter();
-            trusted
-                .filter(|other| among.contains_key(other) && is_linked(*other))
-                .count()
+            trusted.filter(|other| among.contains_key(other) && is_linked(*other)).count()
         };
         let all = working.clone();
         working.retain(|id, _| partners(*id, &all) >= majority);
@@ -147,11 +143,7 @@ impl View {
     }
 
     /// Returns what each responding voter can do. `own` is that of this node.
-    pub(crate) fn responding(
-        &self,
-        own: &Capabilities,
-        times: &Times,
-    ) -> BTreeMap<u64, Capabilities> {
+    pub(crate) fn responding(&self, own: &Capabilities, times: &Times) -> BTreeMap<u64, Capabilities> {
         let node = |id| match self.me == Some(id) {
             true => Some((id, own.clone())),
             false => Some((id, Capabilities::of(self.peers.get(&id)?.trusted_hello()?))),
@@ -234,11 +226,7 @@ impl View {
 
     /// Returns the voters that can take over: they follow this leader, and a majority trusts them. A leader
     /// that `is_stopping` does not count for that majority.
-    pub(super) fn successors(
-        &self,
-        times: &Times,
-        is_stopping: bool,
-    ) -> BTreeMap<u64, Capabilities> {
+    pub(super) fn successors(&self, times: &Times, is_stopping: bool) -> BTreeMap<u64, Capabilities> {
         let stays = |id: &&u64| match self.peers.get(id) {
             Some(peer) => !peer.has_ended(),
             None => !is_stopping,
@@ -251,8 +239,7 @@ impl View {
             // A hello is not enough: the last one of the previous leader may be younger than this leadership.
             let acked_at = self.acked_at.get(id);
             let limit = self.stretch(times.election_max, 3);
-            let follows =
-                acked_at.is_some_and(|at| at.elapsed() < limit) && !self.stuck.contains_key(id);
+            let follows = acked_at.is_some_and(|at| at.elapsed() < limit) && !self.stuck.contains_key(id);
             follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
         });
         successors

@@ -69,16 +69,10 @@ impl<'a> Checker<'a> {
     /// Parses the text of `file`.
     pub(super) fn new(text: &'a str, file: &'a Path) -> Result<Self, Diagnostics> {
         let (table, errors) = DeTable::parse_recoverable(text);
-        let mut checker = Self {
-            file,
-            text,
-            settings: DeValue::Table(table.into_inner()),
-            errors: Vec::new(),
-        };
+        let mut checker = Self { file, text, settings: DeValue::Table(table.into_inner()), errors: Vec::new() };
         for error in errors {
-            let text = input::odd_character(text, &error).unwrap_or_else(|| {
-                format!("{}; fix the TOML syntax of this line", error.message())
-            });
+            let text = input::odd_character(text, &error)
+                .unwrap_or_else(|| format!("{}; fix the TOML syntax of this line", error.message()));
             checker.error_at(error.span(), "", text);
         }
         checker.finish()?;
@@ -107,9 +101,9 @@ impl<'a> Checker<'a> {
                 Err(error) => error,
             };
             let text = match setting_for_the_node(error.message()) {
-                Some(name) => format!(
-                    "{name} is a setting of the whole node; write it above the first [table] of the file"
-                ),
+                Some(name) => {
+                    format!("{name} is a setting of the whole node; write it above the first [table] of the file")
+                }
                 None => format!("{}{}", error.message(), advice(error.message())),
             };
             let field = error.span().and_then(|at| remove(settings.get_mut(), &at));
@@ -178,19 +172,14 @@ impl<'a> Checker<'a> {
         }
         self.errors.sort_by_key(|error| error.line);
         self.errors.dedup();
-        Err(Diagnostics {
-            file: self.file.to_owned(),
-            errors: std::mem::take(&mut self.errors),
-        })
+        Err(Diagnostics { file: self.file.to_owned(), errors: std::mem::take(&mut self.errors) })
     }
 }
 
 /// Says what to do about an error of serde.
 fn advice(error: &str) -> &'static str {
     match error {
-        "invalid type: map, expected a sequence" => {
-            "; write the name in two brackets, [[keystore]]"
-        }
+        "invalid type: map, expected a sequence" => "; write the name in two brackets, [[keystore]]",
         // Our own functions say what to do.
         _ if error.contains("; ") => "",
         _ if error.starts_with("unknown field") => "; fix its name or remove it",
@@ -210,14 +199,7 @@ fn setting_for_the_node(error: &str) -> Option<&str> {
 }
 
 /// Settings whose texts are names in an HSM, or values for its library. They may have any characters.
-const AS_WRITTEN: [&str; 6] = [
-    "environment",
-    "label",
-    "sealing_key",
-    "serial",
-    "token",
-    "uri",
-];
+const AS_WRITTEN: [&str; 6] = ["environment", "label", "sealing_key", "serial", "token", "uri"];
 
 /// Reads each text as its author meant it: without spaces around it, and with the home directory in place of
 /// `~`. A path that exists as it is written stays.
@@ -244,11 +226,7 @@ fn tidy(value: &mut DeValue<'_>, dir: &Path, wrong: &mut Vec<(Range<usize>, Stri
             .filter(|(name, _)| !AS_WRITTEN.contains(&&**name.get_ref()))
             .for_each(|(_, value)| tidy_one(value)),
         DeValue::Array(array) => array.iter_mut().for_each(tidy_one),
-        DeValue::String(_)
-        | DeValue::Integer(_)
-        | DeValue::Float(_)
-        | DeValue::Boolean(_)
-        | DeValue::Datetime(_) => {}
+        DeValue::String(_) | DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {}
     }
 }
 
@@ -260,9 +238,7 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
             let found = table.iter().find(|(name, value)| {
                 // An item of a list cannot be removed, so the whole list is.
                 let items = value.get_ref().as_array();
-                name.span() == *span
-                    || is_there(value)
-                    || items.is_some_and(|items| items.iter().any(is_there))
+                name.span() == *span || is_there(value) || items.is_some_and(|items| items.iter().any(is_there))
             });
             if let Some(name) = found.map(|(name, _)| name.get_ref().to_string()) {
                 table.remove(name.as_str());
@@ -277,11 +253,9 @@ fn remove(value: &mut DeValue<'_>, span: &Range<usize>) -> Option<String> {
             let below = remove(value.get_mut(), span)?;
             Some(format!("{index}.{below}"))
         }),
-        DeValue::String(_)
-        | DeValue::Integer(_)
-        | DeValue::Float(_)
-        | DeValue::Boolean(_)
-        | DeValue::Datetime(_) => None,
+        DeValue::String(_) | DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {
+            None
+        }
     }
 }
 
@@ -294,8 +268,6 @@ where
     let number = u64::deserialize(from)?;
     match T::try_from(number) {
         Ok(fitting) if (MIN..=MAX).contains(&number) => Ok(fitting),
-        _ => Err(D::Error::custom(format!(
-            "{number} is not between {MIN} and {MAX}; fix it, or remove the line"
-        ))),
+        _ => Err(D::Error::custom(format!("{number} is not between {MIN} and {MAX}; fix it, or remove the line"))),
     }
 }

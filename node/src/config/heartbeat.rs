@@ -24,13 +24,9 @@ impl TryFrom<String> for HeartbeatUrl {
         let text = tezos::typed::trim(&text);
         // A space in the middle is from a copied command, such as `curl URL`, and dots are from the example.
         let url = Url::parse(text).ok().filter(|url| {
-            matches!(url.scheme(), "http" | "https")
-                && !text.contains(char::is_whitespace)
-                && !text.ends_with("...")
+            matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace) && !text.ends_with("...")
         });
-        url.map(Self).ok_or(
-            "this is not one URL with http:// or https://; copy the ping or push URL of your service",
-        )
+        url.map(Self).ok_or("this is not one URL with http:// or https://; copy the ping or push URL of your service")
     }
 }
 

@@ -27,10 +27,7 @@ pub enum LogFormat {
 
 impl Default for Log {
     fn default() -> Self {
-        Self {
-            format: LogFormat::Text,
-            level: Ok(default_level()),
-        }
+        Self { format: LogFormat::Text, level: Ok(default_level()) }
     }
 }
 

@@ -43,9 +43,7 @@ impl<'de> Deserialize<'de> for PowerSource {
                 match text {
                     "system" => Ok(PowerSource::System),
                     path if path.starts_with('/') => Ok(PowerSource::File(path.into())),
-                    ups if ups.contains('@') => {
-                        Ups::deserialize(ups.into_deserializer()).map(PowerSource::Ups)
-                    }
+                    ups if ups.contains('@') => Ups::deserialize(ups.into_deserializer()).map(PowerSource::Ups),
                     other => Err(E::custom(format!(
                         "{other:?} is no power supply; write \"system\", {{ ups = \"ups@localhost\" }} or {{ file = \
                          \"/run/power\" }}"
@@ -95,15 +93,13 @@ impl<'de> Deserialize<'de> for Ups {
                     false => {
                         let right = with_brackets(host, &PORT.to_string());
                         let right = right.unwrap_or_else(|| "HOST:PORT".to_owned());
-                        Err(D::Error::custom(format!(
-                            "{address:?} is not host:port; write \"{name}@{right}\""
-                        )))
+                        Err(D::Error::custom(format!("{address:?} is not host:port; write \"{name}@{right}\"")))
                     }
                 }
             }
-            _ => Err(D::Error::custom(format!(
-                "{text:?} is not the name of a UPS; write one such as \"ups@localhost\""
-            ))),
+            _ => {
+                Err(D::Error::custom(format!("{text:?} is not the name of a UPS; write one such as \"ups@localhost\"")))
+            }
         }
     }
 }

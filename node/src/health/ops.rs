@@ -47,11 +47,7 @@ pub(crate) struct Ops {
 
 impl Ops {
     pub(crate) fn new(monitor: Monitor, metrics: Arc<Metrics>, pages: Arc<dyn Pages>) -> Arc<Self> {
-        Arc::new(Self {
-            monitor,
-            metrics,
-            pages,
-        })
+        Arc::new(Self { monitor, metrics, pages })
     }
 
     fn metrics(&self) -> Response<Full<Bytes>> {
@@ -91,9 +87,7 @@ impl Handler for Ops {
             "/status" => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
             path => {
                 let name = path.strip_prefix("/readyz/");
-                let check = Check::ALL
-                    .into_iter()
-                    .find(|check| Some(check.name()) == name);
+                let check = Check::ALL.into_iter().find(|check| Some(check.name()) == name);
                 match check {
                     Some(check) => health_response(!health.failed.contains(&check), &health, &[]),
                     None => return reply::empty(StatusCode::NOT_FOUND),
@@ -123,11 +117,7 @@ fn html(page: String) -> Response<Full<Bytes>> {
 fn health_response(passes: bool, health: &Health, failed: &[Check]) -> Response<Full<Bytes>> {
     let role = health.role.name();
     let failed: Vec<&str> = failed.iter().map(|check| check.name()).collect();
-    let (status, text) = if passes {
-        (StatusCode::OK, "ok")
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
-    };
+    let (status, text) = if passes { (StatusCode::OK, "ok") } else { (StatusCode::SERVICE_UNAVAILABLE, "unavailable") };
     let body = if failed.is_empty() {
         json!({ "status": text, "role": role })
     } else {
@@ -170,9 +160,6 @@ fn status(facts: &Facts, health: &Health) -> Value {
 
 /// Serves the routes on `listener` until `stop` is true.
 pub(crate) async fn serve_ops(listener: TcpListener, ops: Arc<Ops>, stop: watch::Receiver<bool>) {
-    let limits = Limits {
-        connections_max: CONNECTIONS_MAX,
-        ..Limits::default()
-    };
+    let limits = Limits { connections_max: CONNECTIONS_MAX, ..Limits::default() };
     serve(listener, None, limits, ops, stop).await;
 }

@@ -48,10 +48,7 @@ impl Certificate {
     /// # Errors
     /// Returns an error if the files cannot be used. Its text never contains the key.
     pub fn open(files: &TlsFiles) -> Result<Self, ExitError> {
-        Ok(Self {
-            files: files.clone(),
-            current: RwLock::new(Arc::new(read(files)?)),
-        })
+        Ok(Self { files: files.clone(), current: RwLock::new(Arc::new(read(files)?)) })
     }
 
     /// Creates a TLS acceptor that always uses the current certificate. There are no client
@@ -71,12 +68,7 @@ impl Certificate {
 
     /// Uses renewed files, after SIGHUP or when they have changed, and warns before the certificate
     /// ends. Runs until it is aborted.
-    pub async fn watch(
-        self: Arc<Self>,
-        mut hangup: Signal,
-        problems: Problems,
-        seconds_left: Gauge,
-    ) {
+    pub async fn watch(self: Arc<Self>, mut hangup: Signal, problems: Problems, seconds_left: Gauge) {
         let mut ticks = interval(INTERVAL);
         loop {
             let (left, ending) = self.ending();
@@ -96,11 +88,9 @@ impl Certificate {
                 Ok(false) if requested => tracing::info!("the HTTPS certificate is still the same"),
                 Ok(false) | Err(_) => {}
             }
-            let rejected = renewed.err().map(|error| {
-                format!(
-                    "the old HTTPS certificate stays in use, because the new one is wrong: {error}"
-                )
-            });
+            let rejected = renewed
+                .err()
+                .map(|error| format!("the old HTTPS certificate stays in use, because the new one is wrong: {error}"));
             report(&problems, "the new certificate", rejected);
         }
     }
@@ -126,9 +116,7 @@ impl Certificate {
         match end.checked_sub(now.as_secs()) {
             None => (
                 seconds(now.as_secs().saturating_sub(end)).saturating_neg(),
-                Some(format!(
-                    "the HTTPS certificate {path} has ended, so clients refuse it; renew it"
-                )),
+                Some(format!("the HTTPS certificate {path} has ended, so clients refuse it; renew it")),
             ),
             Some(left) if left < WARNING_SECONDS => {
                 // In whole hours, because each new text is logged.
@@ -194,9 +182,9 @@ fn verify(certificate: &CertifiedKey, time: UnixTime) -> Result<(), Error> {
     let algorithms = default_provider().signature_verification_algorithms.all;
     let nobody = RootCertStore::empty();
     match verify_server_cert_signed_by_trust_anchor(&own, &nobody, &[], time, algorithms) {
-        Err(Error::InvalidCertificate(
-            error @ (ExpiredContext { .. } | NotValidYetContext { .. }),
-        )) => Err(error.into()),
+        Err(Error::InvalidCertificate(error @ (ExpiredContext { .. } | NotValidYetContext { .. }))) => {
+            Err(error.into())
+        }
         Ok(()) | Err(_) => Ok(()),
     }
 }
@@ -206,9 +194,7 @@ fn end(certificate: &CertifiedKey) -> u64 {
     // rustls only says when a certificate has ended, and at this time each has.
     let time = UnixTime::since_unix_epoch(Duration::MAX);
     match verify(certificate, time) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-            not_after.as_secs()
-        }
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => not_after.as_secs(),
         // Its dates are invalid, so no client accepts it.
         Ok(()) | Err(_) => 0,
     }
@@ -226,15 +212,10 @@ fn pem(file: &Path) -> Result<Zeroizing<String>, ExitError> {
     })?;
     let mut lines = Zeroizing::new(String::with_capacity(text.len().saturating_mul(2)));
     for part in text.split("-----") {
-        let is_label = ["BEGIN ", "END "]
-            .iter()
-            .any(|start| part.starts_with(start));
+        let is_label = ["BEGIN ", "END "].iter().any(|start| part.starts_with(start));
         match is_label {
             true => lines.extend(["\n-----", part, "-----\n"]),
-            false => lines.extend(
-                part.split("\\n")
-                    .flat_map(|line| [line.trim_end_matches("\\r"), "\n"]),
-            ),
+            false => lines.extend(part.split("\\n").flat_map(|line| [line.trim_end_matches("\\r"), "\n"])),
         }
     }
     Ok(lines)
@@ -246,9 +227,7 @@ fn damaged(file: &Path, error: &pem::Error) -> ExitError {
         pem::Error::MissingSectionEnd { .. } => "its last line `-----END ...` is missing",
         pem::Error::IllegalSectionStart { .. } => "a line `-----BEGIN ...` is wrong",
         pem::Error::Base64Decode(_) => "a part of it is missing or was changed",
-        pem::Error::Io(_) | pem::Error::NoItemsFound | pem::Error::SectionTooLarge | _ => {
-            "it is not in PEM format"
-        }
+        pem::Error::Io(_) | pem::Error::NoItemsFound | pem::Error::SectionTooLarge | _ => "it is not in PEM format",
     };
     let file = file.display();
     invalid(format!("{file} is damaged: {what}; write it again"))
@@ -256,7 +235,5 @@ fn damaged(file: &Path, error: &pem::Error) -> ExitError {
 
 fn unusable(files: &TlsFiles, error: &dyn Display) -> ExitError {
     let (certificate, key) = (files.certificate.display(), files.key.display());
-    invalid(format!(
-        "the certificate {certificate} and the key {key} cannot be used: {error}; write both again"
-    ))
+    invalid(format!("the certificate {certificate} and the key {key} cannot be used: {error}; write both again"))
 }

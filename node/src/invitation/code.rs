@@ -34,18 +34,14 @@ impl Code {
 /// exchanged ones, and with the number of the part.
 fn check(number: u8, digits: [u8; 4]) -> u8 {
     let double = |value: u8| (value << 1) ^ if value & 16 == 0 { 0 } else { 0b10_0101 };
-    digits
-        .into_iter()
-        .fold(double(number), |sum, digit| double(sum ^ digit))
+    digits.into_iter().fold(double(number), |sum, digit| double(sum ^ digit))
 }
 
 impl fmt::Display for Code {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = (1..).zip(self.0).map(|(number, part)| {
             let digits = part.into_iter().chain([check(number, part)]);
-            digits
-                .filter_map(|digit| DIGITS.chars().nth(digit.into()))
-                .collect()
+            digits.filter_map(|digit| DIGITS.chars().nth(digit.into())).collect()
         });
         out.write_str(&parts.collect::<Vec<String>>().join("-"))
     }
@@ -61,11 +57,7 @@ impl FromStr for Code {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let typed: Vec<char> = text
-            .to_uppercase()
-            .chars()
-            .filter(|c| c.is_alphanumeric())
-            .collect();
+        let typed: Vec<char> = text.to_uppercase().chars().filter(|c| c.is_alphanumeric()).collect();
         let (parts, rest) = typed.as_chunks::<5>();
         let mut code = [[0; 4]; 4];
         for ((number, part), digits) in (1..).zip(parts).zip(&mut code) {
@@ -75,24 +67,16 @@ impl FromStr for Code {
                 _ => u8::try_from(DIGITS.find(c)?).ok(),
             };
             *digits = match part.map(value) {
-                [Some(a), Some(b), Some(c), Some(d), Some(sum)]
-                    if check(number, [a, b, c, d]) == sum =>
-                {
-                    [a, b, c, d]
-                }
+                [Some(a), Some(b), Some(c), Some(d), Some(sum)] if check(number, [a, b, c, d]) == sum => [a, b, c, d],
                 _ => {
                     let part = String::from_iter(part);
-                    return Err(format!(
-                        "there is a typing error in part {number} of the code, {part}."
-                    ));
+                    return Err(format!("there is a typing error in part {number} of the code, {part}."));
                 }
             };
         }
         match (parts.len(), rest) {
             (4, []) => Ok(Self(code)),
-            (..4, _) => Err(
-                "the code has 4 parts, and this is not all of it. Copy the whole line.".to_owned(),
-            ),
+            (..4, _) => Err("the code has 4 parts, and this is not all of it. Copy the whole line.".to_owned()),
             _ => Err("the code has 4 parts, and this is longer. Copy only the line.".to_owned()),
         }
     }
@@ -111,9 +95,7 @@ mod tests {
             assert_eq!(heard.replace('-', separator).parse(), Ok(code.clone()));
         }
         let right = text.replace('-', "").into_bytes();
-        let refused = |typed: Vec<u8>| {
-            typed == right || String::from_utf8(typed).unwrap().parse::<Code>().is_err()
-        };
+        let refused = |typed: Vec<u8>| typed == right || String::from_utf8(typed).unwrap().parse::<Code>().is_err();
         for place in 0..20 {
             for digit in DIGITS.bytes() {
                 let mut typed = right.clone();

@@ -39,9 +39,7 @@ impl FileSigner {
     /// Creates a signer for a decrypted secret key, and locks its memory.
     pub(super) fn new(secret: SecretKey) -> Self {
         lock_memory(&secret);
-        Self {
-            secret: Arc::new(secret),
-        }
+        Self { secret: Arc::new(secret) }
     }
 
     /// Opens a key file, which must be named after its key.
@@ -60,9 +58,7 @@ impl FileSigner {
         match self.public_key().curve() {
             Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => async { sign() }.boxed(),
             Curve::Bls12_381 => spawn_blocking(sign)
-                .map(|ended| {
-                    ended.unwrap_or_else(|_panic| Err(SignError::new("the signing thread ended")))
-                })
+                .map(|ended| ended.unwrap_or_else(|_panic| Err(SignError::new("the signing thread ended"))))
                 .boxed(),
         }
     }
@@ -82,9 +78,7 @@ impl Signer for FileSigner {
         let secret = Arc::clone(&self.secret);
         self.run(move || {
             let signature = match permit.is_possession() {
-                true => secret
-                    .prove_possession(permit.message())
-                    .ok_or_else(no_possession)?,
+                true => secret.prove_possession(permit.message()).ok_or_else(no_possession)?,
                 false => secret.sign(permit.message()),
             };
             let released = permit.into_released(signature);
@@ -133,9 +127,8 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
     let unreadable = |error: io::Error| {
         let dir = dir.display();
         if error.kind() == io::ErrorKind::NotFound {
-            let what = format!(
-                "the key directory {dir} does not exist; mount its disk, or create it with `quorate init`"
-            );
+            let what =
+                format!("the key directory {dir} does not exist; mount its disk, or create it with `quorate init`");
             return ExitError::new(Exit::Config, what);
         }
         ExitError::new(Exit::Io, format!("cannot read {dir}: {error}"))
@@ -144,9 +137,8 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
     // Whoever can write to the directory can replace the files in it.
     check_access(dir, metadata.permissions().mode(), 0o022)?;
     let entries = std::fs::read_dir(dir).map_err(unreadable)?;
-    let mut files = entries
-        .map(|entry| entry.map(|entry| entry.path()).map_err(unreadable))
-        .collect::<Result<Vec<_>, _>>()?;
+    let mut files =
+        entries.map(|entry| entry.map(|entry| entry.path()).map_err(unreadable)).collect::<Result<Vec<_>, _>>()?;
     files.retain(|path| path.extension().is_some_and(|found| found == extension));
     files.sort();
     Ok(files)
@@ -159,9 +151,7 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
 pub fn public_keys(dir: &Path, password: &Password) -> Result<Vec<PublicKey>, ExitError> {
     let files = list(dir, EXTENSION)?.into_iter();
     let signers = files.map(|path| FileSigner::open(&path, password));
-    signers
-        .map(|signer| Ok(signer?.public_key().clone()))
-        .collect()
+    signers.map(|signer| Ok(signer?.public_key().clone())).collect()
 }
 
 /// Reads a key file without decrypting the key.
@@ -171,27 +161,21 @@ pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
     let line = trim(&text);
     if line.starts_with("unencrypted:") {
         let path = path.display();
-        let what = format!(
-            "{path} has an unencrypted secret key; run `quorate key import < {path}` and destroy the file"
-        );
+        let what =
+            format!("{path} has an unencrypted secret key; run `quorate key import < {path}` and destroy the file");
         return Err(ExitError::new(Exit::Config, what));
     }
     if !line.starts_with("encrypted:") {
         return Err(damaged(path, "it does not start with `encrypted:`"));
     }
-    line.parse()
-        .map_err(|_parse| damaged(path, "it is not an encrypted secret key in base58check"))
+    line.parse().map_err(|_parse| damaged(path, "it is not an encrypted secret key in base58check"))
 }
 
 /// Writes a key file durably. Replaces the file of the same key, so that its password can change.
 ///
 /// # Errors
 /// Returns an error if the file cannot be written. A failed fsync ends the process.
-pub fn write(
-    dir: &Path,
-    public_key: &PublicKey,
-    encrypted: &EncryptedSecretKey,
-) -> io::Result<PathBuf> {
+pub fn write(dir: &Path, public_key: &PublicKey, encrypted: &EncryptedSecretKey) -> io::Result<PathBuf> {
     let path = dir.join(format!("{}.{EXTENSION}", public_key.hash()));
     let line = Zeroizing::new(format!("{encrypted}\n"));
     disk::write_atomically(&path, &[line.as_bytes()])?;

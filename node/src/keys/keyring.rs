@@ -19,9 +19,7 @@ use super::pin::PinSource;
 use super::sealed_store::SealedKeys;
 use super::share::{self, Shares};
 use super::token::{TokenKeys, token_config};
-use super::{
-    KeyStatus, Keystore, KeystoreProblems, SignError, Signer, Signers, sealed, share_file,
-};
+use super::{KeyStatus, Keystore, KeystoreProblems, SignError, Signer, Signers, sealed, share_file};
 use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
 use crate::exit::{Exit, ExitError};
 pub use shares::NO_BAKERS;
@@ -46,9 +44,7 @@ pub struct Keyring {
 impl std::fmt::Debug for Keyring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let keys = self.public_keys();
-        f.debug_set()
-            .entries(keys.iter().map(|key| key.hash().to_string()))
-            .finish()
+        f.debug_set().entries(keys.iter().map(|key| key.hash().to_string())).finish()
     }
 }
 
@@ -79,10 +75,7 @@ impl Keyring {
     pub fn of(signers: impl IntoIterator<Item = Arc<dyn Signer>>) -> Self {
         let signers = signers.into_iter();
         let signers = signers.map(|key| (key.public_key().hash(), key));
-        Self {
-            files: RwLock::new(signers.collect()),
-            ..Self::default()
-        }
+        Self { files: RwLock::new(signers.collect()), ..Self::default() }
     }
 
     /// Starts the keystores that open in the background. Does nothing the second time. Needs a
@@ -118,11 +111,7 @@ impl Keyring {
     ///
     /// # Errors
     /// Returns all errors of key files. Then nothing has changed.
-    pub fn reload(
-        &self,
-        retry_pins: bool,
-        timeout: Duration,
-    ) -> Result<KeystoreProblems, ExitError> {
+    pub fn reload(&self, retry_pins: bool, timeout: Duration) -> Result<KeystoreProblems, ExitError> {
         if !self.config.is_empty() {
             let (files, shares, opened) = open_files(&self.config);
             opened?;
@@ -133,10 +122,7 @@ impl Keyring {
         // All before the first refresh: if two keystores share a token, the second must not try the
         // PIN again that the token has just rejected.
         if retry_pins {
-            let retried = self
-                .stores()
-                .iter()
-                .try_for_each(|store| store.retry_pins());
+            let retried = self.stores().iter().try_for_each(|store| store.retry_pins());
             retried.map_err(|what| ExitError::new(Exit::Password, what))?;
         }
         let refreshes: Vec<_> = self.stores().iter().map(|store| store.refresh()).collect();
@@ -173,11 +159,7 @@ impl Keyring {
                 deterministic = deterministic.or(Some(true));
                 error = self.check_shared(key, policy).err();
             }
-            KeyStatus {
-                key: *key,
-                deterministic,
-                error: error.map(|error| error.to_string()),
-            }
+            KeyStatus { key: *key, deterministic, error: error.map(|error| error.to_string()) }
         };
         keys.iter().map(status).collect()
     }
@@ -189,19 +171,13 @@ impl Keyring {
     ///
     /// # Errors
     /// Returns an error if this node cannot sign with the key now, or not in this mode.
-    pub fn signer(
-        &self,
-        key: &PublicKeyHash,
-        mode: SignatureMode,
-    ) -> Result<Arc<dyn Signer>, SignError> {
+    pub fn signer(&self, key: &PublicKeyHash, mode: SignatureMode) -> Result<Arc<dyn Signer>, SignError> {
         let signer = self.find(key)?;
         match mode {
-            SignatureMode::Deterministic if !signer.deterministic() => {
-                Err(SignError::new(format!(
-                    "{key} is set to `deterministic` signatures, but the keystore of this node makes another \
+            SignatureMode::Deterministic if !signer.deterministic() => Err(SignError::new(format!(
+                "{key} is set to `deterministic` signatures, but the keystore of this node makes another \
                      signature each time; run `quorate key edit {key} --signatures recorded`"
-                )))
-            }
+            ))),
             SignatureMode::Deterministic | SignatureMode::Recorded => Ok(signer),
         }
     }
@@ -221,10 +197,7 @@ impl Keyring {
         let what = [problems.errors, problems.warnings].concat().join("; ");
         match what.is_empty() {
             true => Err(SignError::new("this node does not have the secret key")),
-            false => Err(SignError {
-                what,
-                restarting: problems.restarting,
-            }),
+            false => Err(SignError { what, restarting: problems.restarting }),
         }
     }
 
@@ -236,10 +209,7 @@ impl Keyring {
         let shared = shares.values().flatten();
         let shared = shared.map(|share| share.sharing().public_key().clone());
         let others = self.stores().iter().flat_map(|store| store.public_keys());
-        let keys = files
-            .chain(shared)
-            .chain(others)
-            .map(|key| (key.hash(), key));
+        let keys = files.chain(shared).chain(others).map(|key| (key.hash(), key));
         let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();
         unique.into_values().collect()
     }
@@ -262,8 +232,9 @@ fn open_files(config: &[KeystoreConfig]) -> (Signers, Shares, Result<(), ExitErr
     let mut errors = Vec::new();
     for keystore in config {
         let opened = match keystore {
-            KeystoreConfig::File { dir, password } => open_dir(dir, password, &mut signers)
-                .and_then(|()| open_shares(dir, password, &mut shares)),
+            KeystoreConfig::File { dir, password } => {
+                open_dir(dir, password, &mut signers).and_then(|()| open_shares(dir, password, &mut shares))
+            }
             KeystoreConfig::Pkcs11(token) => check_token(token),
             KeystoreConfig::Sealed { dir, token, .. } => {
                 errors.extend(sealed::list(dir).err());
@@ -288,8 +259,7 @@ fn open_dir(dir: &Path, password: &PasswordSource, signers: &mut Signers) -> Res
             Ok(signer) => {
                 let key = signer.public_key().hash();
                 if signers.insert(key, Arc::new(signer)).is_some() {
-                    let what =
-                        format!("{key} is in two key directories; remove {}", path.display());
+                    let what = format!("{key} is in two key directories; remove {}", path.display());
                     errors.push(ExitError::new(Exit::Config, what));
                 }
             }
@@ -299,11 +269,7 @@ fn open_dir(dir: &Path, password: &PasswordSource, signers: &mut Signers) -> Res
     join(&errors)
 }
 
-fn open_shares(
-    dir: &Path,
-    password: &PasswordSource,
-    shares: &mut Shares,
-) -> Result<(), ExitError> {
+fn open_shares(dir: &Path, password: &PasswordSource, shares: &mut Shares) -> Result<(), ExitError> {
     for (path, file) in share_file::read_all(dir)? {
         share::add(shares, Arc::new(file.decrypt(&path, &password.read()?)?));
     }
@@ -314,9 +280,8 @@ fn open_shares(
 fn check_token(token: &TokenSource) -> Result<(), ExitError> {
     let module = File::open(&token.module).err().map(|error| {
         let module = token.module.display();
-        let what = format!(
-            "cannot open the PKCS#11 module {module}: {error}; install it, or correct `module` in node.toml"
-        );
+        let what =
+            format!("cannot open the PKCS#11 module {module}: {error}; install it, or correct `module` in node.toml");
         ExitError::new(Exit::Config, what)
     });
     let pin = token.pin.as_ref().and_then(|pin| pin.read().err());

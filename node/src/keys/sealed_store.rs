@@ -58,34 +58,17 @@ struct Opener {
 
 impl SealedKeys {
     /// Starts to open the files. Notifies `changes` when the open keys change.
-    pub(super) fn start(
-        dir: &Path,
-        config: TokenConfig,
-        pins: SharedPinStore,
-        changes: watch::Sender<()>,
-    ) -> Self {
+    pub(super) fn start(dir: &Path, config: TokenConfig, pins: SharedPinStore, changes: watch::Sender<()>) -> Self {
         let pins = Arc::new(CachedPinStore::new(pins));
         let (refresh, requests) = mpsc::unbounded_channel();
         let mut start = Opened::default();
         start.problems.errors = vec!["the sealed files are being opened".to_owned()];
         let (sender, opened) = watch::channel(start);
-        let opener = Opener {
-            dir: dir.to_owned(),
-            config,
-            pins: Arc::clone(&pins),
-            opened: sender,
-            changes,
-            refresh: requests,
-        };
+        let opener =
+            Opener { dir: dir.to_owned(), config, pins: Arc::clone(&pins), opened: sender, changes, refresh: requests };
         let mut task = JoinSet::new();
         task.spawn(opener.run());
-        Self {
-            dir: dir.to_owned(),
-            pins,
-            opened,
-            refresh,
-            _task: task,
-        }
+        Self { dir: dir.to_owned(), pins, opened, refresh, _task: task }
     }
 }
 
@@ -173,8 +156,7 @@ impl Opener {
 
     /// Opens all files. An error of one file concerns its key only (R41).
     async fn open(&self) -> Result<(), HsmError> {
-        let files =
-            sealed::list(&self.dir).map_err(|error| HsmError::unusable(error.to_string()))?;
+        let files = sealed::list(&self.dir).map_err(|error| HsmError::unusable(error.to_string()))?;
         let mut new = Opened::default();
         let shares = share_file::read_all(&self.dir).unwrap_or_else(|error| {
             new.problems.errors.push(error.what);
@@ -194,10 +176,7 @@ impl Opener {
                 };
                 match opened {
                     Ok(opened) => share::add(&mut new.shares, opened),
-                    Err(what) => new
-                        .problems
-                        .errors
-                        .push(format!("cannot open {}: {what}", path.display())),
+                    Err(what) => new.problems.errors.push(format!("cannot open {}: {what}", path.display())),
                 }
             }
             for path in files {
@@ -280,9 +259,7 @@ async fn open_file(token: &Ceremony, path: &Path) -> Result<Result<FileSigner, S
 /// Opens one share, likewise.
 async fn open_share(token: &Ceremony, file: &ShareFile) -> Result<Result<Share, String>, HsmError> {
     let Locked::Sealed(sealed) = &file.secret else {
-        return Ok(Err(
-            "it is not sealed; move it away, and run `quorate key seal --file FILE`".to_owned(),
-        ));
+        return Ok(Err("it is not sealed; move it away, and run `quorate key seal --file FILE`".to_owned()));
     };
     match sealed.unseal(token).await {
         Ok(secret) => Ok(file.open(secret).map_err(str::to_owned)),

@@ -63,11 +63,7 @@ impl ShareFile {
     /// Returns whether a text is a share file, or a piece of one. Its secret looks like a whole key.
     #[must_use]
     pub fn is_in(text: &str) -> bool {
-        let has = |field| {
-            ['"', '”']
-                .iter()
-                .any(|end| text.contains(&format!("{field}{end}:")))
-        };
+        let has = |field| ['"', '”'].iter().any(|end| text.contains(&format!("{field}{end}:")));
         let is_last_line = has("secret") && text.contains("BLesk") && !has("value");
         has("coefficients") || has("possession") || is_last_line
     }
@@ -83,18 +79,12 @@ impl ShareFile {
         }
         let wrong = |error: serde_json::Error| match error.is_eof() {
             true => "its end is missing".to_owned(),
-            false => format!(
-                "it is wrong at line {} column {}",
-                error.line(),
-                error.column()
-            ),
+            false => format!("it is wrong at line {} column {}", error.line(), error.column()),
         };
         let text = input::json(text).map_err(|_other| "it is not JSON")?;
         let Head { format } = serde_json::from_str(text).map_err(wrong)?;
         if format != FORMAT {
-            return Err(format!(
-                "it has format {format}, and this version reads format {FORMAT}"
-            ));
+            return Err(format!("it has format {format}, and this version reads format {FORMAT}"));
         }
         let json: Json = serde_json::from_str(text).map_err(wrong)?;
         let sharing = Sharing::new(&json.coefficients, json.holders).ok();
@@ -168,30 +158,19 @@ impl ShareFile {
         let is_same = |other: &Self| other.sharing == self.sharing;
         let source = source.and_then(|path| path.canonicalize().ok());
         let is_source = |path: &Path| source.is_some() && path.canonicalize().ok() == source;
-        if let Some((path, _)) = stored
-            .iter()
-            .find(|(path, it)| is_same(it) && is_source(path))
-        {
+        if let Some((path, _)) = stored.iter().find(|(path, it)| is_same(it) && is_source(path)) {
             return self.write(path).map(|()| path.clone());
         }
         let newest = dir.join(format!("{}.{EXTENSION}", self.key()));
-        if stored
-            .iter()
-            .any(|(path, other)| *path == newest && !is_same(other))
-        {
-            let numbers = stored
-                .iter()
-                .filter_map(|(path, _)| number(path, self.key()));
+        if stored.iter().any(|(path, other)| *path == newest && !is_same(other)) {
+            let numbers = stored.iter().filter_map(|(path, _)| number(path, self.key()));
             let last = numbers.filter(|number| *number != NEWEST).max();
             let next = last.unwrap_or_default().saturating_add(1);
             let old = dir.join(format!("{}.old-{next}.{EXTENSION}", self.key()));
             disk::rename(&newest, &old).map_err(ExitError::io)?;
         }
         self.write(&newest)?;
-        for (path, _) in stored
-            .iter()
-            .filter(|(path, it)| *path != newest && is_same(it))
-        {
+        for (path, _) in stored.iter().filter(|(path, it)| *path != newest && is_same(it)) {
             remove(path)?;
         }
         Ok(newest)
@@ -239,9 +218,7 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
 /// Deletes the shares of these splits.
 pub(super) fn delete(dir: &Path, ids: &BTreeSet<Digest>) -> Result<(), ExitError> {
     let files = read_all(dir)?;
-    let mut old = files
-        .iter()
-        .filter(|(_, file)| ids.contains(&file.sharing.id()));
+    let mut old = files.iter().filter(|(_, file)| ids.contains(&file.sharing.id()));
     old.try_for_each(|(path, _)| remove(path))
 }
 

@@ -34,11 +34,7 @@ pub(super) struct TokenKeys {
 
 impl TokenKeys {
     /// Starts the module of a token. Notifies `changes` when its status changes.
-    pub(super) fn start(
-        config: TokenConfig,
-        pins: SharedPinStore,
-        changes: watch::Sender<()>,
-    ) -> Self {
+    pub(super) fn start(config: TokenConfig, pins: SharedPinStore, changes: watch::Sender<()>) -> Self {
         let module = Arc::new(Module::start(config, pins));
         let mut status = module.status();
         let mut notifier = JoinSet::new();
@@ -47,10 +43,7 @@ impl TokenKeys {
                 changes.send_replace(());
             }
         });
-        Self {
-            module,
-            _notifier: notifier,
-        }
+        Self { module, _notifier: notifier }
     }
 
     fn describe(&self, status: &ModuleStatus) -> KeystoreProblems {
@@ -77,10 +70,9 @@ impl Keystore for TokenKeys {
         let status = self.module.status();
         let status = status.borrow();
         match status.keys.get(key) {
-            Some(public_key) => Ok(Arc::new(TokenSigner {
-                module: Arc::clone(&self.module),
-                public_key: public_key.clone(),
-            })),
+            Some(public_key) => {
+                Ok(Arc::new(TokenSigner { module: Arc::clone(&self.module), public_key: public_key.clone() }))
+            }
             None => Err(self.describe(&status)),
         }
     }
@@ -151,10 +143,7 @@ impl Signer for TokenSigner {
 async fn sign(module: &Module, key: PublicKeyHash, message: &[u8]) -> Result<Signature, SignError> {
     let digest = *Digest::of(message).as_bytes();
     let signature = module.sign(key, digest).await;
-    signature.map_err(|error| SignError {
-        what: error.what,
-        restarting: module.status().borrow().may_be_restarting(),
-    })
+    signature.map_err(|error| SignError { what: error.what, restarting: module.status().borrow().may_be_restarting() })
 }
 
 fn wrong_signature(module: &Module, key: PublicKeyHash) -> SignError {
@@ -165,18 +154,10 @@ fn wrong_signature(module: &Module, key: PublicKeyHash) -> SignError {
 /// Returns how to open a token. Its module process gets none of the variables with secrets of
 /// `keystores`.
 #[must_use]
-pub fn token_config(
-    token: &TokenSource,
-    keystores: &[KeystoreConfig],
-    sign_timeout: Duration,
-) -> TokenConfig {
+pub fn token_config(token: &TokenSource, keystores: &[KeystoreConfig], sign_timeout: Duration) -> TokenConfig {
     // These are for the node only: credentials and sockets of systemd, and the parent in `quorate
     // dev`.
-    let own = [
-        "CREDENTIALS_DIRECTORY",
-        "NOTIFY_SOCKET",
-        "QUORATE_PARENT_PID",
-    ];
+    let own = ["CREDENTIALS_DIRECTORY", "NOTIFY_SOCKET", "QUORATE_PARENT_PID"];
     let secrets = keystores.iter().filter_map(KeystoreConfig::secret_variable);
     TokenConfig {
         module: token.module.clone(),
@@ -190,9 +171,6 @@ pub fn token_config(
             set: token.environment.clone(),
             remove: own.into_iter().chain(secrets).map(str::to_owned).collect(),
         },
-        timeouts: Timeouts {
-            sign: sign_timeout,
-            connect: CONNECT_TIMEOUT,
-        },
+        timeouts: Timeouts { sign: sign_timeout, connect: CONNECT_TIMEOUT },
     }
 }

@@ -42,19 +42,9 @@ const REFUSALS: [&str; 23] = [
     "unknown_key",
     "unsupported_version",
 ];
-const FAILURES: [&str; 8] = [
-    "no_leader",
-    "not_leader",
-    "timeout",
-    "stopped",
-    "cannot_sign",
-    "overloaded",
-    "states_differ",
-    "internal_error",
-];
-const STATUSES: [u16; 15] = [
-    200, 400, 401, 403, 404, 405, 406, 408, 409, 413, 415, 500, 501, 502, 503,
-];
+const FAILURES: [&str; 8] =
+    ["no_leader", "not_leader", "timeout", "stopped", "cannot_sign", "overloaded", "states_differ", "internal_error"];
+const STATUSES: [u16; 15] = [200, 400, 401, 403, 404, 405, 406, 408, 409, 413, 415, 500, 501, 502, 503];
 
 pub(super) fn create(metrics: &Metrics) {
     for (kind, results) in KINDS {

@@ -58,11 +58,7 @@ impl OctezNode {
     }
 
     /// Returns the levels of a cycle at which a key is the first to make the block.
-    pub(crate) async fn baking_rights(
-        &self,
-        key: PublicKeyHash,
-        cycle: u32,
-    ) -> Result<BTreeSet<Level>, ExitError> {
+    pub(crate) async fn baking_rights(&self, key: PublicKeyHash, cycle: u32) -> Result<BTreeSet<Level>, ExitError> {
         let query = format!("consensus_key={key}&cycle={cycle}&max_round=0");
         let path = format!("{HEAD}/helpers/baking_rights?{query}");
         let rights: Vec<Right> = self.ask(&path).await?;

@@ -14,8 +14,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftLogReader as _, RaftNetworkFactory, RaftNetworkV2};
 use raft_store::codec::{self, Request, Response};
@@ -75,10 +75,7 @@ impl Clients {
     /// Returns a member with its present address. It may have moved since the membership was written.
     fn present(&self, id: u64, member: &Member) -> Member {
         let address = self.peers.address(id);
-        Member {
-            address: address.unwrap_or_else(|| member.address.clone()),
-            fingerprint: member.fingerprint,
-        }
+        Member { address: address.unwrap_or_else(|| member.address.clone()), fingerprint: member.fingerprint }
     }
 
     /// Returns whether nothing listens at the port of a peer any more. This is false if it is unknown.
@@ -119,12 +116,7 @@ impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Link {
-        Link {
-            clients: self.0.clone(),
-            log: self.1.clone(),
-            target,
-            member: node.clone(),
-        }
+        Link { clients: self.0.clone(), log: self.1.clone(), target, member: node.clone() }
     }
 }
 
@@ -161,9 +153,7 @@ impl Link {
         let acked = match &response {
             AppendEntriesResponse::Success => last,
             AppendEntriesResponse::PartialSuccess(upto) => *upto,
-            AppendEntriesResponse::Conflict
-                if before <= known && !mutant::active(Mutant::LostEntryPassedOn) =>
-            {
+            AppendEntriesResponse::Conflict if before <= known && !mutant::active(Mutant::LostEntryPassedOn) => {
                 let sign = "it lacks an entry that it has acknowledged";
                 if let Some(boot) = peers.read(target, PeerState::running_boot) {
                     peers.record_restore(target, boot, sign);
@@ -178,16 +168,8 @@ impl Link {
         Ok(response)
     }
 
-    async fn send(
-        &self,
-        kind: RequestKind,
-        body: Vec<u8>,
-        timeout: Duration,
-    ) -> Result<Response, RPCError<Types>> {
-        let response = self
-            .clients
-            .call_trusted(self.target, &self.member, kind, body, timeout)
-            .await;
+    async fn send(&self, kind: RequestKind, body: Vec<u8>, timeout: Duration) -> Result<Response, RPCError<Types>> {
+        let response = self.clients.call_trusted(self.target, &self.member, kind, body, timeout).await;
         let response = response.map_err(|error| {
             tracing::debug!(peer = self.target, %error, "no response to a Raft message");
             RPCError::Unreachable(Unreachable::new(&error))
@@ -246,8 +228,7 @@ impl RaftNetworkV2<Types> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let term = rpc.vote.leader_id.term;
-        let Response::Vote(response) = self.call(&Request::Vote(rpc), option.hard_ttl()).await?
-        else {
+        let Response::Vote(response) = self.call(&Request::Vote(rpc), option.hard_ttl()).await? else {
             return Err(self.wrong_response());
         };
         if let Some(last) = response.last_log_id.filter(|_| response.vote_granted) {
@@ -266,8 +247,7 @@ impl RaftNetworkV2<Types> for Link {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let Response::Vote(response) = self.call(&Request::PreVote(rpc), option.hard_ttl()).await?
-        else {
+        let Response::Vote(response) = self.call(&Request::PreVote(rpc), option.hard_ttl()).await? else {
             return Err(self.wrong_response());
         };
         Ok(response)
@@ -282,26 +262,14 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let SnapshotOf::<Types, _> { meta, snapshot } = snapshot;
         let last = meta.last_log_id;
-        let request = Request::Snapshot {
-            vote,
-            meta,
-            data: Vec::new(),
-        };
-        let frame = codec::encode_form(&request)
-            .map_err(|error| StreamingError::from(network_error(&error)))?;
+        let request = Request::Snapshot { vote, meta, data: Vec::new() };
+        let frame = codec::encode_form(&request).map_err(|error| StreamingError::from(network_error(&error)))?;
         let body = join_snapshot(&frame, &snapshot).filter(|body| body.len() <= SNAPSHOT_MAX);
         let body = body.ok_or_else(|| {
-            let text = format!(
-                "a snapshot of {} bytes, the limit is {SNAPSHOT_MAX}",
-                snapshot.len()
-            );
+            let text = format!("a snapshot of {} bytes, the limit is {SNAPSHOT_MAX}", snapshot.len());
             StreamingError::from(network_error(&io::Error::other(text)))
         })?;
-        let sent = self.send(
-            RequestKind::Snapshot,
-            body,
-            option.hard_ttl().max(SNAPSHOT_TIMEOUT),
-        );
+        let sent = self.send(RequestKind::Snapshot, body, option.hard_ttl().max(SNAPSHOT_TIMEOUT));
         tokio::select! {
             closed = cancel => Err(closed.into()),
             response = sent => {
@@ -322,8 +290,7 @@ impl RaftNetworkV2<Types> for Link {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let request = Request::TransferLeader(req);
-        let Response::TransferLeader(response) = self.call(&request, option.hard_ttl()).await?
-        else {
+        let Response::TransferLeader(response) = self.call(&request, option.hard_ttl()).await? else {
             return Err(self.wrong_response());
         };
         Ok(response)

@@ -34,10 +34,7 @@ use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, R
 mod keys;
 
 const TIME: Duration = Duration::from_secs(5);
-const BOOT: Boot = Boot {
-    counter: 1,
-    nonce: [1; 16],
-};
+const BOOT: Boot = Boot { counter: 1, nonce: [1; 16] };
 /// Returns the id of the peer that asks.
 const WHO: RequestKind = RequestKind::Hello;
 /// Gets no response.
@@ -100,11 +97,7 @@ impl PeerService for Service {
         Ok(())
     }
 
-    fn handle(
-        &self,
-        peer: Peer,
-        request: PeerRequest,
-    ) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
+    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>> {
         let reached = Arc::clone(&self.reached);
         Box::pin(async move {
             if request.kind == HANG {
@@ -124,54 +117,29 @@ async fn port() -> Port {
 async fn port_with(change: impl FnOnce(&mut rustls::ServerConfig)) -> Port {
     let log = Log::default();
     let sink = log.clone();
-    let subscriber = tracing_subscriber::fmt()
-        .with_ansi(false)
-        .with_writer(move || sink.clone());
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || sink.clone());
     let tracing = tracing::subscriber::set_default(subscriber.finish());
-    let nodes: BTreeMap<_, _> = (1..=3)
-        .map(|id| (id, NodeKey::generate().unwrap()))
-        .collect();
+    let nodes: BTreeMap<_, _> = (1..=3).map(|id| (id, NodeKey::generate().unwrap())).collect();
     let pins = PinSet::new(pinned(&nodes, &[1, 2, 3]));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     let reached = Arc::new(Notify::new());
-    let service = Arc::new(Service {
-        reached: Arc::clone(&reached),
-    });
+    let service = Arc::new(Service { reached: Arc::clone(&reached) });
     let mut tls = Acceptors::new(&OwnKey::new(&nodes[&1]).unwrap(), &pins).unwrap();
     change(Arc::make_mut(&mut tls.peers));
     let members = Addresses::default();
     tokio::spawn(serve(listener, tls, pins.clone(), members.clone(), service));
-    Port {
-        nodes,
-        pins,
-        members,
-        at,
-        reached,
-        log,
-        _tracing: tracing,
-    }
+    Port { nodes, pins, members, at, reached, log, _tracing: tracing }
 }
 
 fn pinned(nodes: &BTreeMap<u64, NodeKey>, ids: &[u64]) -> Pins {
-    ids.iter()
-        .map(|id| (nodes[id].fingerprint(), *id))
-        .collect()
+    ids.iter().map(|id| (nodes[id].fingerprint(), *id)).collect()
 }
 
 impl Port {
     fn client(&self, key: &NodeKey, node: u64, pin: Fingerprint) -> PeerClient {
-        let member = Member {
-            address: self.at.to_string(),
-            fingerprint: pin,
-        };
-        PeerClient::new(
-            &OwnKey::new(key).unwrap(),
-            node,
-            &member,
-            &Addresses::default(),
-        )
-        .unwrap()
+        let member = Member { address: self.at.to_string(), fingerprint: pin };
+        PeerClient::new(&OwnKey::new(key).unwrap(), node, &member, &Addresses::default()).unwrap()
     }
 
     fn client_of(&self, node: u64) -> PeerClient {
@@ -266,10 +234,7 @@ async fn a_message_of_another_format_gets_a_clear_error() {
     let port = port().await;
     let mut tls = port.connect(Arc::new(port.config_of(2))).await;
     let text = raw_request(&mut tls, 2).await;
-    assert!(
-        text.contains("peer format 2") && text.contains("uses format 1"),
-        "{text}"
-    );
+    assert!(text.contains("peer format 2") && text.contains("uses format 1"), "{text}");
     assert_eq!(raw_request(&mut tls, 1).await, "2", "it stays open");
 }
 
@@ -292,10 +257,7 @@ async fn strangers_at_one_address_block_no_peer() {
 async fn strangers_at_many_addresses_block_no_member() {
     let port = port().await;
     // A call to a host name makes its addresses known. Here the name leads to node 1 itself.
-    let member = Member {
-        address: format!("localhost:{}", port.at.port()),
-        fingerprint: port.nodes[&2].fingerprint(),
-    };
+    let member = Member { address: format!("localhost:{}", port.at.port()), fingerprint: port.nodes[&2].fingerprint() };
     let key = OwnKey::new(&port.nodes[&1]).unwrap();
     let call = PeerClient::new(&key, 2, &member, &port.members).unwrap();
     ask(&call, WHO).await.unwrap_err();

@@ -8,16 +8,13 @@ use raft_store::member::Fingerprint;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{ring::default_provider, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{
-    CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
-};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, ServerConfig,
-    SignatureScheme,
+    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, ServerConfig, SignatureScheme,
 };
 
 use super::pins::{PinError, PinSet};
@@ -33,13 +30,8 @@ impl OwnKey {
     /// Returns an error if rustls does not accept it as an Ed25519 key.
     pub fn new(key: &NodeKey) -> Result<Self, Error> {
         let private = PrivatePkcs8KeyDer::from(key.pkcs8().to_vec());
-        let private = default_provider()
-            .key_provider
-            .load_private_key(private.into())?;
-        Ok(Self(Arc::new(CertifiedKey::new(
-            vec![key.spki().into()],
-            private,
-        ))))
+        let private = default_provider().key_provider.load_private_key(private.into())?;
+        Ok(Self(Arc::new(CertifiedKey::new(vec![key.spki().into()], private))))
     }
 }
 
@@ -56,12 +48,7 @@ impl PinVerifier {
         let got = fingerprint_of(spki);
         match self {
             Self::Server { pin, .. } if *pin == got => Ok(()),
-            Self::Server { node, pin } => Err(PinError::WrongServer {
-                node: *node,
-                want: *pin,
-                got,
-            }
-            .into()),
+            Self::Server { node, pin } => Err(PinError::WrongServer { node: *node, want: *pin, got }.into()),
             Self::Client(pins) => Ok(pins.check(got)?),
             Self::Anyone => Ok(()),
         }
@@ -113,8 +100,7 @@ impl ServerCertVerifier for PinVerifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify_pin(spki)
-            .map(|()| ServerCertVerified::assertion())
+        self.verify_pin(spki).map(|()| ServerCertVerified::assertion())
     }
 
     raw_key_signatures!();
@@ -131,8 +117,7 @@ impl ClientCertVerifier for PinVerifier {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_pin(spki)
-            .map(|()| ClientCertVerified::assertion())
+        self.verify_pin(spki).map(|()| ClientCertVerified::assertion())
     }
 
     raw_key_signatures!();
@@ -169,9 +154,7 @@ fn server(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<Server
     let mut config = ServerConfig::builder_with_provider(default_provider().into())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(keys))
-        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
-            Arc::clone(&own_key.0),
-        )));
+        .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&own_key.0))));
     config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -218,9 +201,7 @@ fn client(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<Client
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(keys))
-        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
-            Arc::clone(&own_key.0),
-        )));
+        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&own_key.0))));
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_sni = false;

@@ -28,8 +28,7 @@ use super::guests::SharedHost;
 use super::pins::PinSet;
 use super::tls::{OwnKey, any_client_config, client_config, strangers_client_config};
 use super::transport::{
-    CallError, PACKET_MAX, PeerMessage, PeerRequest, PeerService, RequestKind, Transport,
-    TransportError,
+    CallError, PACKET_MAX, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
 };
 
 /// The peer port of this node, and one client for each peer.
@@ -71,11 +70,7 @@ impl TlsTransport {
 }
 
 impl Transport for TlsTransport {
-    fn serve(
-        &self,
-        pins: PinSet,
-        service: Arc<dyn PeerService>,
-    ) -> Result<BoxFuture<'static, ()>, TransportError> {
+    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
         let mut listener = self.listener.lock();
         let listener = listener.take().ok_or("the peer port is served already")?;
         let mut tls = Acceptors::new(&self.key, &pins)?;
@@ -100,12 +95,7 @@ impl Transport for TlsTransport {
         request: PeerRequest,
         timeout: Duration,
     ) -> BoxFuture<'a, Option<(Fingerprint, Result<PeerMessage, CallError>)>> {
-        Box::pin(call_stranger(
-            &self.key,
-            address,
-            request,
-            [CONNECT_TIMEOUT, timeout],
-        ))
+        Box::pin(call_stranger(&self.key, address, request, [CONNECT_TIMEOUT, timeout]))
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
@@ -151,19 +141,13 @@ impl PeerClient {
         })
     }
 
-    pub(crate) async fn call(
-        &self,
-        request: PeerRequest,
-        timeout: Duration,
-    ) -> Result<PeerMessage, CallError> {
+    pub(crate) async fn call(&self, request: PeerRequest, timeout: Duration) -> Result<PeerMessage, CallError> {
         let now = Instant::now();
         let deadline = now.checked_add(timeout).unwrap_or(now);
         // Its connection closes when the caller gives up, so that the peer can forget the request.
         let own = Lane::default();
         let lane = match request.kind {
-            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => {
-                &own
-            }
+            RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => &own,
             RequestKind::Hello | RequestKind::Raft | RequestKind::Join => &self.messages,
             RequestKind::Forward => &self.forwarded,
         };
@@ -199,9 +183,7 @@ impl PeerClient {
         let address = self.address.clone();
         let connecting = async move {
             let connected = connect(tls, &address, &members, HANDSHAKE_TIMEOUT).await;
-            connected
-                .map(Connection::open)
-                .map_err(|error| describe(&error))
+            connected.map(Connection::open).map_err(|error| describe(&error))
         };
         let connecting = connecting.boxed().shared();
         // In its own task, so that it continues when the first caller gives up.
@@ -224,9 +206,7 @@ fn describe(error: &io::Error) -> String {
 
 fn is_other_version(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|error| error.downcast_ref());
-    tls == Some(&rustls::Error::AlertReceived(
-        AlertDescription::NoApplicationProtocol,
-    ))
+    tls == Some(&rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
 }
 
 /// Connects to the member at `address`. Adds all addresses of its name to `members`. TCP gets the time `limit`, and
@@ -237,8 +217,7 @@ async fn connect(
     members: &Addresses,
     limit: Duration,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let too_long =
-        |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "it took too long to connect");
+    let too_long = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "it took too long to connect");
     let connected = async {
         let found: Vec<_> = lookup_host(address).await?.collect();
         found.iter().for_each(|at| members.add(at.ip()));
@@ -253,9 +232,7 @@ async fn connect(
     // Pinned keys have no names.
     let name = ServerName::try_from("quorate").map_err(io::Error::other)?;
     let handshake = TlsConnector::from(tls).connect(name, tcp);
-    timeout(HANDSHAKE_TIMEOUT, handshake)
-        .await
-        .map_err(too_long)?
+    timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(too_long)?
 }
 
 async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
@@ -303,17 +280,8 @@ pub async fn call_as_nobody(
     body: Vec<u8>,
 ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
     let own_key = OwnKey::new(&NodeKey::generate().ok()?).ok()?;
-    let message = PeerMessage {
-        boot: Boot::default(),
-        body,
-    };
-    call_stranger(
-        &own_key,
-        address,
-        PeerRequest { kind, message },
-        [RESPONSE_TIMEOUT; 2],
-    )
-    .await
+    let message = PeerMessage { boot: Boot::default(), body };
+    call_stranger(&own_key, address, PeerRequest { kind, message }, [RESPONSE_TIMEOUT; 2]).await
 }
 
 /// How long [`key_at`] waits.

@@ -28,11 +28,7 @@ pub trait Transport: Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns an error if this node's own key cannot be used.
-    fn serve(
-        &self,
-        pins: PinSet,
-        service: Arc<dyn PeerService>,
-    ) -> Result<BoxFuture<'static, ()>, TransportError>;
+    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError>;
 
     /// Sends a request to node `to`, if that has the key in `member`, and waits for the response.
     fn call<'a>(
@@ -70,11 +66,7 @@ pub trait PeerService: Debug + Send + Sync + 'static {
     fn check(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<(), CallError>;
 
     /// Handles a request.
-    fn handle(
-        &self,
-        peer: Peer,
-        request: PeerRequest,
-    ) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
+    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Result<PeerMessage, CallError>>;
 
     /// Handles the request of a node that need not be a member. It has this key, and connects from this address.
     fn meet(

@@ -36,9 +36,7 @@ impl EditCommand<'_> {
     pub(super) fn operation(&self, name: OperationName) -> String {
         let allowed = self.enrolled.map(|enrolled| &enrolled.policy.operations);
         let operations = option("operation", allowed, [name]);
-        let has_ballots = self
-            .enrolled
-            .is_some_and(|enrolled| !enrolled.policy.ballots.is_empty());
+        let has_ballots = self.enrolled.is_some_and(|enrolled| !enrolled.policy.ballots.is_empty());
         if name != OperationName::Ballot || has_ballots {
             return self.with(&operations);
         }
@@ -53,13 +51,9 @@ impl EditCommand<'_> {
 
     /// Adds an authorized key, which the operator must fill in.
     pub(super) fn authorized_key(&self) -> String {
-        let allowed = self
-            .enrolled
-            .map(|enrolled| &enrolled.policy.authorized_keys);
+        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.authorized_keys);
         let allowed = allowed.into_iter().flatten();
-        let allowed: String = allowed
-            .map(|key| format!("--authorized-key {key} "))
-            .collect();
+        let allowed: String = allowed.map(|key| format!("--authorized-key {key} ")).collect();
         self.with(&format!("{allowed}--authorized-key PUBLIC_KEY"))
     }
 
@@ -118,67 +112,25 @@ mod tests {
         let client = SecretKey::generate(Curve::P256).unwrap();
         let client = client.public_key().clone();
         let enrolled = enrolled_key(&client);
-        let no_ballots = EnrolledKey {
-            policy: Policy {
-                ballots: BTreeSet::new(),
-                ..enrolled.clone().policy
-            },
-            ..enrolled.clone()
-        };
+        let no_ballots =
+            EnrolledKey { policy: Policy { ballots: BTreeSet::new(), ..enrolled.clone().policy }, ..enrolled.clone() };
         let (name, stake) = (OperationName::Ballot, OperationName::Stake);
         for (key, refusal, options) in [
-            (
-                &enrolled,
-                Refusal::OperationNotAllowed { name: stake },
-                "--operation transaction,stake".to_owned(),
-            ),
-            (
-                &enrolled,
-                Refusal::OperationNotAllowed { name },
-                "--operation transaction,ballot".to_owned(),
-            ),
+            (&enrolled, Refusal::OperationNotAllowed { name: stake }, "--operation transaction,stake".to_owned()),
+            (&enrolled, Refusal::OperationNotAllowed { name }, "--operation transaction,ballot".to_owned()),
             (
                 &no_ballots,
                 Refusal::OperationNotAllowed { name },
                 "--operation transaction,ballot --ballot yay,nay,pass".to_owned(),
             ),
-            (
-                &enrolled,
-                Refusal::BallotNotAllowed {
-                    ballot: Ballot::Nay,
-                },
-                "--ballot yay,nay".to_owned(),
-            ),
-            (
-                &enrolled,
-                Refusal::KindNotAllowed { kind: Kind::Block },
-                "--kind block,attestation".to_owned(),
-            ),
-            (
-                &enrolled,
-                Refusal::ChainNotAllowed { chain },
-                format!("--chain {other}=7 --chain {chain}=LEVEL"),
-            ),
-            (
-                &enrolled,
-                Refusal::NoFirstLevel { chain: other },
-                format!("--chain {other}=LEVEL"),
-            ),
-            (
-                &enrolled,
-                Refusal::BadAuthentication,
-                format!("--authorized-key {client} --authorized-key PUBLIC_KEY"),
-            ),
+            (&enrolled, Refusal::BallotNotAllowed { ballot: Ballot::Nay }, "--ballot yay,nay".to_owned()),
+            (&enrolled, Refusal::KindNotAllowed { kind: Kind::Block }, "--kind block,attestation".to_owned()),
+            (&enrolled, Refusal::ChainNotAllowed { chain }, format!("--chain {other}=7 --chain {chain}=LEVEL")),
+            (&enrolled, Refusal::NoFirstLevel { chain: other }, format!("--chain {other}=LEVEL")),
+            (&enrolled, Refusal::BadAuthentication, format!("--authorized-key {client} --authorized-key PUBLIC_KEY")),
         ] {
-            let refused = Refused {
-                refusal,
-                key: client.hash(),
-                consensus: None,
-            };
-            let text = refused.text(Known {
-                enrolled: Some(key),
-                ..Known::default()
-            });
+            let refused = Refused { refusal, key: client.hash(), consensus: None };
+            let text = refused.text(Known { enrolled: Some(key), ..Known::default() });
             let command = format!("`quorate key edit {} {options}`", client.hash());
             assert!(text.contains(&command), "{command} is not in: {text}");
         }

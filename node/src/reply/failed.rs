@@ -75,9 +75,7 @@ pub enum Failed {
         entry: u64,
     },
     /// A task of this node ended without a reply, because of a bug.
-    #[error(
-        "internal error in {place}, so it is unknown whether the message was signed; it is safe to send it again"
-    )]
+    #[error("internal error in {place}, so it is unknown whether the message was signed; it is safe to send it again")]
     Internal {
         /// Where.
         place: String,
@@ -131,9 +129,7 @@ fn not_leader(leader: Option<u64>) -> String {
 impl From<CommitError> for Failed {
     fn from(error: CommitError) -> Self {
         match error {
-            CommitError::NotLeader { leader } | CommitError::LostLeadership { leader } => {
-                Self::NotLeader { leader }
-            }
+            CommitError::NotLeader { leader } | CommitError::LostLeadership { leader } => Self::NotLeader { leader },
             CommitError::TimedOut => Self::TimedOut,
             CommitError::Stopped { reason } => Self::Stopped { reason },
         }

@@ -29,9 +29,7 @@ impl Refused {
             Refusal::UnknownKey => (StatusCode::NOT_FOUND, "unknown_key"),
             Refusal::VersionNotSupported { .. } => (StatusCode::BAD_REQUEST, "unsupported_version"),
             Refusal::NotAuthenticated => (StatusCode::UNAUTHORIZED, "not_authenticated"),
-            Refusal::BadAuthentication | Refusal::NotFromBaker => {
-                (StatusCode::FORBIDDEN, "bad_authentication")
-            }
+            Refusal::BadAuthentication | Refusal::NotFromBaker => (StatusCode::FORBIDDEN, "bad_authentication"),
             Refusal::NoAuthorizedKeys => (StatusCode::FORBIDDEN, "plain_http"),
             Refusal::Disabled => (StatusCode::CONFLICT, "disabled"),
             Refusal::ChainNotAllowed { .. } => (StatusCode::FORBIDDEN, "chain_not_allowed"),
@@ -77,14 +75,10 @@ impl Refused {
     )]
     pub fn text(&self, known: Known<'_>) -> String {
         let key = self.key;
-        let edit = EditCommand {
-            key,
-            enrolled: known.enrolled,
-        };
-        let (chain, kind) = self.consensus.map_or_else(
-            || ("this chain".to_owned(), "message"),
-            |(chain, kind, _)| (chain.to_string(), kind.name()),
-        );
+        let edit = EditCommand { key, enrolled: known.enrolled };
+        let (chain, kind) = self
+            .consensus
+            .map_or_else(|| ("this chain".to_owned(), "message"), |(chain, kind, _)| (chain.to_string(), kind.name()));
         match &self.refusal {
             Refusal::Malformed { reason } => reason.clone(),
             Refusal::UnknownKey => format!(
@@ -126,9 +120,7 @@ impl Refused {
                  one with {}, or configure `[signer.tls]`",
                 edit.authorized_key()
             ),
-            Refusal::Disabled => format!(
-                "key {key} is disabled; run `quorate key enable {key}` to sign with it again"
-            ),
+            Refusal::Disabled => format!("key {key} is disabled; run `quorate key enable {key}` to sign with it again"),
             Refusal::ChainNotAllowed { chain } => format!(
                 "chain {chain} not allowed for key {key}; allow it, from a level above all that were \
                  signed there, with {}",
@@ -174,26 +166,17 @@ impl Refused {
             Refusal::NotBlsKey => {
                 format!("Request to prove possession is not allowed: key {key} is not a BLS key")
             }
-            Refusal::BelowFirstLevel {
-                requested,
-                first_level,
-            } => format!(
+            Refusal::BelowFirstLevel { requested, first_level } => format!(
                 "{kind} level {} below high watermark {first_level}: key {key} signs on {chain} from \
                  level {first_level} on, since another signer may have signed below; wait for that level",
                 requested.level
             ),
-            Refusal::BelowWatermark {
-                requested,
-                watermark,
-            } => format!(
+            Refusal::BelowWatermark { requested, watermark } => format!(
                 "{} for key {key} on {chain}; another baker uses this key, or this baker is \
                  behind",
                 not_above(kind, *requested, *watermark)
             ),
-            Refusal::Overtaken {
-                requested,
-                watermark,
-            } => format!(
+            Refusal::Overtaken { requested, watermark } => format!(
                 "{} for key {key} on {chain}: a later message was granted while this one was \
                  being signed",
                 not_above(kind, *requested, *watermark)
@@ -214,11 +197,7 @@ impl Refused {
                  may have signed there; see `quorate key list`",
                 not_above(kind, *level_round, *level_round)
             ),
-            Refusal::TooFarAhead {
-                requested,
-                watermark,
-                limit,
-            } => format!(
+            Refusal::TooFarAhead { requested, watermark, limit } => format!(
                 "{kind} level {} too far above high watermark {watermark} for key {key} on {chain}: \
                  at most {limit} levels at a time; if the chain really is there, see `quorate \
                  watermarks raise --help`",
@@ -237,10 +216,7 @@ impl Refused {
 /// Returns octez-signer's text for a message at or below the high watermark.
 fn not_above(kind: &str, requested: LevelRound, watermark: LevelRound) -> String {
     if requested.level < watermark.level {
-        return format!(
-            "{kind} level {} below high watermark {}",
-            requested.level, watermark.level
-        );
+        return format!("{kind} level {} below high watermark {}", requested.level, watermark.level);
     }
     format!(
         "{kind} level {} and round {} not above high watermark ({},{})",

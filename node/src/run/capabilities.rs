@@ -26,8 +26,7 @@ pub async fn watch(
         changes.borrow_and_update();
         let draining_now = *draining.borrow_and_update();
         let mut capabilities = current(&cluster, &keyring, draining_now);
-        if disk.is_slow(&cluster.view().borrow(), interval) && capabilities.disk != DiskHealth::Full
-        {
+        if disk.is_slow(&cluster.view().borrow(), interval) && capabilities.disk != DiskHealth::Full {
             capabilities.disk = DiskHealth::Slow;
         }
         capabilities.power = *power.borrow();
@@ -89,9 +88,7 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
                 None => keyring.signer(hash, key.policy.signatures).is_ok(),
             };
             capabilities.can_sign.insert(*hash, can_sign);
-            capabilities
-                .shares
-                .extend(holding.map(|holding| (*hash, holding)));
+            capabilities.shares.extend(holding.map(|holding| (*hash, holding)));
         }
     }
     capabilities
@@ -106,11 +103,7 @@ mod tests {
         let heartbeat = Duration::from_millis(100);
         let mut disk = DiskSpeed::default();
         let mut fsync = |entry, ms| {
-            let view = View {
-                last_log: Some(entry),
-                last_fsync: Duration::from_millis(ms),
-                ..View::default()
-            };
+            let view = View { last_log: Some(entry), last_fsync: Duration::from_millis(ms), ..View::default() };
             disk.is_slow(&view, heartbeat)
         };
         assert!((1..=4).all(|entry| !fsync(entry, 60)));

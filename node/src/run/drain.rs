@@ -21,13 +21,7 @@ impl Drain {
     /// Creates a drain that has not started.
     pub fn new(times: Times) -> Self {
         let step = || watch::Sender::new(false);
-        Self {
-            times,
-            started: step(),
-            stop_signing: step(),
-            in_progress: step(),
-            ended: step(),
-        }
+        Self { times, started: step(), stop_signing: step(), in_progress: step(), ended: step() }
     }
 
     /// Becomes true when the drain starts. The node is not ready from then on, and does not want to

@@ -54,12 +54,7 @@ impl LateKeys {
         if let Some(error) = &error {
             tracing::error!("this node cannot use all its keys yet, and tries again: {error}");
         }
-        Ok(Self {
-            config: config.into(),
-            keyring: Arc::new(keyring.with_bakers(bakers.to_vec())),
-            files,
-            error,
-        })
+        Ok(Self { config: config.into(), keyring: Arc::new(keyring.with_bakers(bakers.to_vec())), files, error })
     }
 
     /// Opens the keystores again when their files have changed. Runs until it is aborted.
@@ -106,8 +101,7 @@ fn may_pass(error: &ExitError, config: &[KeystoreConfig]) -> bool {
 fn lacks_credential(config: &[KeystoreConfig]) -> bool {
     let mut secrets = config.iter().filter_map(KeystoreConfig::secret);
     secrets.any(|secret| {
-        matches!(secret, PasswordSource::Credential(_))
-            && secret.path().is_none_or(|path| !path.exists())
+        matches!(secret, PasswordSource::Credential(_)) && secret.path().is_none_or(|path| !path.exists())
     })
 }
 
@@ -116,16 +110,10 @@ fn files(config: &[KeystoreConfig]) -> Vec<Option<FileId>> {
     let paths = config.iter().flat_map(|keystore| {
         let module = match keystore {
             KeystoreConfig::File { .. } => None,
-            KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => {
-                Some(token.module.clone())
-            }
+            KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => Some(token.module.clone()),
         };
         let dir = keystore.dir().map(Path::to_owned);
-        [
-            dir,
-            keystore.secret().and_then(PasswordSource::path),
-            module,
-        ]
+        [dir, keystore.secret().and_then(PasswordSource::path), module]
     });
     paths.flatten().map(|path| file_id(&path)).collect()
 }

@@ -127,12 +127,7 @@ mod tests {
     fn a_load_balancer_reports_the_client() {
         let balancer = Some("10.0.0.9:40000");
         assert_eq!(shown(balancer, &[]), "10.0.0.9");
-        for headers in [
-            &["10.0.0.7"][..],
-            &["1.2.3.4, 10.0.0.7"],
-            &["1.2.3.4", "10.0.0.7"],
-            &["10.0.0.7:5000"],
-        ] {
+        for headers in [&["10.0.0.7"][..], &["1.2.3.4, 10.0.0.7"], &["1.2.3.4", "10.0.0.7"], &["10.0.0.7:5000"]] {
             let expected = "10.0.0.7 (reported by the balancer at 10.0.0.9)";
             assert_eq!(shown(balancer, headers), expected, "{headers:?}");
         }

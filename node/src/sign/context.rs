@@ -51,29 +51,17 @@ impl<'request> RequestContext<'request> {
         self.digest = Some(message.digest());
         self.consensus = match message {
             SignableMessage::Operation(_) => None,
-            SignableMessage::Consensus(message) => {
-                Some((message.chain(), message.kind(), message.level_round()))
-            }
+            SignableMessage::Consensus(message) => Some((message.chain(), message.kind(), message.level_round())),
         };
     }
 
     /// Creates the reply for a refusal.
     pub(super) fn refuse(&self, refusal: Refusal) -> Reply {
-        Refused {
-            key: self.request.key(),
-            consensus: self.consensus,
-            refusal,
-        }
-        .into()
+        Refused { key: self.request.key(), consensus: self.consensus, refusal }.into()
     }
 
     /// Creates the reply with a signature, and audits it while it still counts as outstanding.
-    pub(super) fn release(
-        &mut self,
-        released: &Released,
-        replayed: bool,
-        auditor: &Auditor,
-    ) -> Reply {
+    pub(super) fn release(&mut self, released: &Released, replayed: bool, auditor: &Auditor) -> Reply {
         self.entry = Some(released.entry());
         let (entry, signature) = (released.entry(), released.signature());
         let (key, forwarded_by) = (self.request.key(), self.sender.node());
@@ -91,17 +79,9 @@ impl<'request> RequestContext<'request> {
             SignerRequest::Sign(sign) => {
                 auditor.emit(|| signed(&sign.bytes));
                 let signature = proof;
-                return Reply::Signed {
-                    signature,
-                    replayed,
-                };
+                return Reply::Signed { signature, replayed };
             }
-            SignerRequest::Prove(_) => auditor.emit(|| AuditEvent::Proved {
-                entry,
-                key,
-                signature,
-                forwarded_by,
-            }),
+            SignerRequest::Prove(_) => auditor.emit(|| AuditEvent::Proved { entry, key, signature, forwarded_by }),
             SignerRequest::Stop(stop) => {
                 let order = StopOrder::new(stop.cluster);
                 auditor.emit(|| signed(order.bytes()));
@@ -132,10 +112,7 @@ impl<'request> RequestContext<'request> {
         let (kind, took) = (self.request.label(), self.started.elapsed());
         metrics.count_reply(kind, reply, via, took);
         let key = self.request.key();
-        let known = Known {
-            enrolled: state.keys.get(&key),
-            ..Known::default()
-        };
+        let known = Known { enrolled: state.keys.get(&key), ..Known::default() };
         let Some((_, reason, text)) = reply.unsigned(known) else {
             return;
         };

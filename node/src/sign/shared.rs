@@ -69,11 +69,7 @@ impl SignPath {
         let shares = self.keyring.shares(&request.key);
         let shares = shares.map_err(|error| self.cannot_sign(&error, context))?;
         let checked = self.check_baker(&shares, request);
-        Ok(Some(SharedRequest {
-            request,
-            checked: checked.map_err(|refusal| context.refuse(refusal))?,
-            shares,
-        }))
+        Ok(Some(SharedRequest { request, checked: checked.map_err(|refusal| context.refuse(refusal))?, shares }))
     }
 
     /// Collects the parts for a grant, in one round trip.
@@ -85,10 +81,7 @@ impl SignPath {
     ) -> Result<Signed, Reply> {
         let (me, shares) = (self.replica.node_id(), shared.shares);
         let refuse = |refusal| context.refuse(refusal);
-        let own = self
-            .replica
-            .grant_part(shared.checked, me)
-            .map_err(refuse)?;
+        let own = self.replica.grant_part(shared.checked, me).map_err(refuse)?;
         let mut others = self.ask_holders(&shares, shared.request, grant.entry().index);
         let mut collected = Collected::default();
         collected.add(me, Ok(make_parts(&shares, &own)));
@@ -105,13 +98,9 @@ impl SignPath {
         // The others refuse a message that a later one has overtaken. Only this node's own state makes that a refusal.
         self.replica.check_granted(&grant).map_err(refuse)?;
         let missing = collected.missing.iter();
-        let missing: Vec<_> = missing
-            .map(|(node, why)| format!("node {node}: {why}"))
-            .collect();
-        let error = SignError {
-            what: format!("too few nodes made their part ({})", missing.join("; ")),
-            restarting: true,
-        };
+        let missing: Vec<_> = missing.map(|(node, why)| format!("node {node}: {why}")).collect();
+        let error =
+            SignError { what: format!("too few nodes made their part ({})", missing.join("; ")), restarting: true };
         Err(self.cannot_sign(&error, context).into())
     }
 
@@ -124,11 +113,8 @@ impl SignPath {
     ) -> JoinSet<(u64, Result<Parts, String>)> {
         self.cluster.announce(entry);
         let sharings = shares.iter().map(|share| share.sharing());
-        let request = PartRequest {
-            request: request.clone(),
-            entry,
-            splits: sharings.clone().map(Sharing::id).collect(),
-        };
+        let request =
+            PartRequest { request: request.clone(), entry, splits: sharings.clone().map(Sharing::id).collect() };
         let mut holders: BTreeSet<u64> = sharings.flat_map(Sharing::holders).copied().collect();
         holders.remove(&self.replica.node_id());
         let (mut asked, timeout) = (JoinSet::new(), self.cluster.stretch(self.sign_timeout, 3));
@@ -142,12 +128,7 @@ impl SignPath {
 
     /// Makes this node's parts for another node, or says why not. The checks are in the order of
     /// `docs/dev/shared-keys.md`.
-    pub(super) async fn give_parts(
-        &self,
-        from: u64,
-        asked: PartRequest,
-        deadline: Instant,
-    ) -> Result<Parts, String> {
+    pub(super) async fn give_parts(&self, from: u64, asked: PartRequest, deadline: Instant) -> Result<Parts, String> {
         let shares = self.keyring.shares(&asked.request.key);
         let mut shares = shares.map_err(|error| error.what)?;
         shares.retain(|share| asked.splits.contains(&share.sharing().id()));
@@ -160,9 +141,7 @@ impl SignPath {
         let waiting = self.waiting_parts.try_acquire();
         let waiting = waiting.map_err(|_full| "it is behind, or overloaded")?;
         let deadline = deadline.min(after(self.cluster.stretch(self.sign_timeout, 2)));
-        if !mutant::active(Mutant::PartBeforeApplied)
-            && !self.replica.applied(asked.entry, deadline).await
-        {
+        if !mutant::active(Mutant::PartBeforeApplied) && !self.replica.applied(asked.entry, deadline).await {
             return Err(format!("it has not applied entry {} yet", asked.entry));
         }
         drop(waiting);
@@ -174,19 +153,10 @@ impl SignPath {
         Ok(make_parts(&shares, &grant))
     }
 
-    fn check_baker(
-        &self,
-        shares: &[Arc<Share>],
-        request: &SignRequest,
-    ) -> Result<BakerRequest, Refusal> {
-        let key = shares
-            .first()
-            .ok_or(Refusal::UnknownKey)?
-            .sharing()
-            .public_key();
+    fn check_baker(&self, shares: &[Arc<Share>], request: &SignRequest) -> Result<BakerRequest, Refusal> {
+        let key = shares.first().ok_or(Refusal::UnknownKey)?.sharing().public_key();
         let (bakers, authentication) = (self.keyring.bakers(), request.authentication.as_deref());
-        self.replica
-            .check_baker(bakers, key, &request.bytes, authentication)
+        self.replica.check_baker(bakers, key, &request.bytes, authentication)
     }
 }
 
@@ -205,10 +175,7 @@ impl Collected {
                 }
             }
             Err(why) => {
-                let why = why
-                    .chars()
-                    .filter(|c| !c.is_control())
-                    .take(ERROR_CHARS_MAX);
+                let why = why.chars().filter(|c| !c.is_control()).take(ERROR_CHARS_MAX);
                 self.missing.insert(node, why.collect());
             }
         }

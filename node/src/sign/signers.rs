@@ -25,9 +25,8 @@ impl SignPath {
                 return Ok(());
             };
             let watermark = key.watermarks.get(&(message.chain(), message.kind()));
-            let recorded = watermark.and_then(|watermark| {
-                watermark.signature_for(message.level_round(), message.digest())
-            });
+            let recorded =
+                watermark.and_then(|watermark| watermark.signature_for(message.level_round(), message.digest()));
             if recorded.is_some() {
                 return Ok(());
             }
@@ -36,11 +35,7 @@ impl SignPath {
         self.signer(mode, context).map(drop)
     }
 
-    pub(super) fn signer(
-        &self,
-        mode: SignatureMode,
-        context: &RequestContext<'_>,
-    ) -> Result<Arc<dyn Signer>, Failed> {
+    pub(super) fn signer(&self, mode: SignatureMode, context: &RequestContext<'_>) -> Result<Arc<dyn Signer>, Failed> {
         let signer = self.keyring.signer(&context.request.key(), mode);
         signer.map_err(|error| self.cannot_sign(&error, context))
     }

@@ -74,13 +74,11 @@ impl Witness {
                 continue;
             };
             let hashes: Vec<_> = replica.state().keys.keys().copied().collect();
-            let is_due = polled.is_none_or(|at| at.elapsed() >= minute)
-                || hashes.iter().any(|hash| !answers.contains_key(hash));
+            let is_due =
+                polled.is_none_or(|at| at.elapsed() >= minute) || hashes.iter().any(|hash| !answers.contains_key(hash));
             let mut poll = None;
             // An octez-node that is stuck would say for days that nothing was missed.
-            if let Some(node) =
-                node.filter(|_| is_due && !hashes.is_empty() && head.level().is_some())
-            {
+            if let Some(node) = node.filter(|_| is_due && !hashes.is_empty() && head.level().is_some()) {
                 polled = Some(Instant::now());
                 poll = node.position().await.ok().map(|position| Poll {
                     node,
@@ -109,10 +107,7 @@ impl Witness {
                 if tally != before || tally.version == 0 {
                     tally.version = tally.version.saturating_add(1);
                     let tallies = &mut self.0.records.lock().tallies;
-                    if tallies
-                        .get(&hash)
-                        .is_none_or(|now| now.version <= tally.version)
-                    {
+                    if tallies.get(&hash).is_none_or(|now| now.version <= tally.version) {
                         tallies.insert(hash, tally);
                     }
                 }
@@ -144,10 +139,7 @@ impl Witness {
             let mut watermarks = key.watermarks.values();
             let has_signed = watermarks.any(|watermark| watermark.granted().0.is_some());
             let is_partial = has_signed && key.chains_at_s < started_s;
-            Tally {
-                version,
-                ..Tally::new(chain, now_s, is_partial)
-            }
+            Tally { version, ..Tally::new(chain, now_s, is_partial) }
         });
         Some((tally, signed))
     }
@@ -168,15 +160,10 @@ fn chain_of(key: &EnrolledKey, node: Option<&OctezNode>) -> Option<ChainId> {
 impl Poll<'_> {
     /// Updates a tally from the chain. Returns the number of newly missed attestations that need an alert.
     async fn update(&self, tally: &mut Tally, signed: &Signed, answers: &mut Answers) -> u32 {
-        let Position {
-            level,
-            cycle,
-            cycle_position,
-        } = self.position;
+        let Position { level, cycle, cycle_position } = self.position;
         // The silent levels of a new key are missed on purpose, and the chain counts them a moment later.
         let was_silent = tally.head.zip(signed.first_level);
-        let was_silent =
-            was_silent.is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINAL));
+        let was_silent = was_silent.is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINAL));
         if !tally.set_head(level, self.now_s) {
             return 0;
         }
@@ -193,10 +180,7 @@ impl Poll<'_> {
             return 0;
         }
         if answers.cycle != cycle {
-            *answers = Answers {
-                cycle,
-                ..Answers::default()
-            };
+            *answers = Answers { cycle, ..Answers::default() };
         }
         answers.block_in = answers.block_in.saturating_sub(1);
         answers.rights_in = answers.rights_in.saturating_sub(1);
@@ -242,11 +226,7 @@ impl Poll<'_> {
         match (&answers.due, tally.blocks_missed) {
             (None, _) => tally.blocks_missed = None,
             (Some(_), None) => {
-                let Position {
-                    level,
-                    cycle_position,
-                    ..
-                } = self.position;
+                let Position { level, cycle_position, .. } = self.position;
                 tally.blocks = Count::from(level.get().saturating_sub(cycle_position));
                 tally.blocks_missed = Some(0);
             }
@@ -255,9 +235,7 @@ impl Poll<'_> {
         let due = answers.due.iter().flatten();
         let levels: BTreeSet<Level> = due.chain(&signed.blocks).copied().collect();
         let new = tally.blocks.next..=self.position.level.get().saturating_sub(FINAL);
-        let levels = levels
-            .into_iter()
-            .filter(|level| new.contains(&level.get()));
+        let levels = levels.into_iter().filter(|level| new.contains(&level.get()));
         for level in levels.take(BLOCKS_MAX) {
             let Ok(baker) = self.node.baker_of(level).await else {
                 // The octez-node may never have this block again.

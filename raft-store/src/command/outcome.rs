@@ -70,16 +70,10 @@ pub enum Refusal {
     KindNotAllowed { kind: Kind },
     /// The level is below the first one that the key may sign.
     #[error("{requested} is below the first level, {first_level}")]
-    BelowFirstLevel {
-        requested: LevelRound,
-        first_level: Level,
-    },
+    BelowFirstLevel { requested: LevelRound, first_level: Level },
     /// The level and round are below the high watermark.
     #[error("{requested} is below the high watermark, {watermark}")]
-    BelowWatermark {
-        requested: LevelRound,
-        watermark: LevelRound,
-    },
+    BelowWatermark { requested: LevelRound, watermark: LevelRound },
     /// Another message was granted for this level and round.
     #[error("another message was granted for {level_round}")]
     Conflict { level_round: LevelRound },
@@ -87,9 +81,7 @@ pub enum Refusal {
     #[error("{level_round} is closed")]
     Closed { level_round: LevelRound },
     /// The level is too far above the high watermark.
-    #[error(
-        "{requested} is more than {limit} levels above level {watermark}; the limit rises by one each second"
-    )]
+    #[error("{requested} is more than {limit} levels above level {watermark}; the limit rises by one each second")]
     TooFarAhead {
         requested: LevelRound,
         /// The highest level of any kind on this chain, or the first level.
@@ -99,10 +91,7 @@ pub enum Refusal {
     },
     /// A later message was granted before the signature was recorded.
     #[error("{requested} is below the high watermark, {watermark}, which rose in the meantime")]
-    Overtaken {
-        requested: LevelRound,
-        watermark: LevelRound,
-    },
+    Overtaken { requested: LevelRound, watermark: LevelRound },
     /// The signature is for a message that was never granted.
     #[error("{level_round} was never granted")]
     NeverGranted { level_round: LevelRound },
@@ -125,9 +114,7 @@ pub enum Refusal {
     #[error("the key is enabled, so watermarks cannot be imported")]
     ImportIntoEnabled,
     /// The first level is not above the high watermark.
-    #[error(
-        "first level {first_level} on chain {chain} is not above the high watermark, {watermark}"
-    )]
+    #[error("first level {first_level} on chain {chain} is not above the high watermark, {watermark}")]
     FirstLevelTooLow {
         chain: ChainId,
         first_level: Level,
@@ -148,11 +135,7 @@ pub enum Refusal {
     CompanionPolicy,
     /// A command has too many items, or the cluster too many keys.
     #[error("{count} {item} are more than the maximum, {limit}")]
-    TooMany {
-        item: LimitedItem,
-        count: usize,
-        limit: usize,
-    },
+    TooMany { item: LimitedItem, count: usize, limit: usize },
     /// The nodes have not agreed on the entry's format yet.
     #[error("format {format} is not agreed yet, the cluster uses {agreed}")]
     FormatNotAgreed { format: u16, agreed: u16 },

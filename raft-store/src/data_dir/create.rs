@@ -7,8 +7,7 @@ use std::{
 };
 
 use super::{
-    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED,
-    PEERS, SNAPSHOT,
+    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED, PEERS, SNAPSHOT,
     directory::{self, Directory},
     earlier,
     files::Files,
@@ -26,13 +25,7 @@ use crate::{
 /// What `prepare` deletes. The identity is the first, because nothing opens the others without it.
 const CONTENT: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];
 /// What else a node leaves in its directory, and another node must not find.
-const LEFTOVERS: [&str; 5] = [
-    CREATING,
-    CONVERTING,
-    LAST_SIGNED,
-    earlier::OLD_GUARD,
-    "db.checked",
-];
+const LEFTOVERS: [&str; 5] = [CREATING, CONVERTING, LAST_SIGNED, earlier::OLD_GUARD, "db.checked"];
 
 impl DataDir {
     /// Creates a node with a new key and an empty database, durably. Returns its fingerprint.
@@ -81,11 +74,7 @@ impl DataDir {
     /// Takes a node out of a cluster in which it has neither voted nor stored an entry, for example
     /// because it was created with a wrong list of members. The node keeps its key. Returns its
     /// fingerprint, or `None` if it must become a new node.
-    pub fn leave_unused_cluster(
-        path: &Path,
-        mirror: Option<&Path>,
-        cluster: &ClusterState,
-    ) -> Option<Fingerprint> {
+    pub fn leave_unused_cluster(path: &Path, mirror: Option<&Path>, cluster: &ClusterState) -> Option<Fingerprint> {
         let node = Self::open(path, mirror).ok()?;
         // One that is in no cluster may be a copy of another machine.
         if node.cluster() == ClusterState::None {
@@ -100,10 +89,7 @@ impl DataDir {
         changed.ok().map(|()| node.fingerprint())
     }
 
-    fn create_in(
-        directory: &Directory,
-        cluster: ClusterState,
-    ) -> Result<Fingerprint, DataDirError> {
+    fn create_in(directory: &Directory, cluster: ClusterState) -> Result<Fingerprint, DataDirError> {
         let files: &dyn Files = directory;
         let path = files.path();
         files.encode(CREATING, &CREATING)?;
@@ -136,10 +122,7 @@ fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Writes the small files of a new node.
 pub(crate) fn fill(files: &dyn Files, key: NodeKey, cluster: ClusterState) -> io::Result<()> {
-    let boot = Boot {
-        counter: 0,
-        nonce: [0; 16],
-    };
+    let boot = Boot { counter: 0, nonce: [0; 16] };
     files.encode(BOOT, &boot)?;
     files.encode(GUARD, &RollbackGuard::new(key.fingerprint()))?;
     files.encode(PEERS, &BTreeMap::<u64, PeerRecord>::new())?;

@@ -34,20 +34,12 @@ pub(crate) trait Files: Debug + Send + Sync {
 
 impl dyn Files + '_ {
     /// Reads a file and decodes it with `codec`.
-    pub(super) fn decode<T: serde::de::DeserializeOwned>(
-        &self,
-        name: &'static str,
-    ) -> Result<T, DataDirError> {
-        codec::decode(&self.read(name)?)
-            .map_err(|error| DataDirError::damaged(&self.path().join(name), error))
+    pub(super) fn decode<T: serde::de::DeserializeOwned>(&self, name: &'static str) -> Result<T, DataDirError> {
+        codec::decode(&self.read(name)?).map_err(|error| DataDirError::damaged(&self.path().join(name), error))
     }
 
     /// Encodes a value and replaces a file by it.
-    pub(super) fn encode(
-        &self,
-        name: &'static str,
-        value: &impl serde::Serialize,
-    ) -> io::Result<()> {
+    pub(super) fn encode(&self, name: &'static str, value: &impl serde::Serialize) -> io::Result<()> {
         self.write(name, &codec::encode(value)?)
     }
 }

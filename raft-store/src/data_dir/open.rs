@@ -52,11 +52,7 @@ impl DataDir {
     }
 
     /// Loads a node from its locked files. `nonce` must be different for each start.
-    pub(crate) fn load(
-        files: Arc<dyn Files>,
-        mirror: Option<&Path>,
-        nonce: [u8; 16],
-    ) -> Result<Self, DataDirError> {
+    pub(crate) fn load(files: Arc<dyn Files>, mirror: Option<&Path>, nonce: [u8; 16]) -> Result<Self, DataDirError> {
         let identity = Identity::decode(&Zeroizing::new(files.read(IDENTITY)?))
             .map_err(|error| DataDirError::damaged(&files.path().join(IDENTITY), error))?;
         check_not_retired(files.path(), &identity.cluster)?;
@@ -132,13 +128,8 @@ fn may_be_unmounted(file: &Path) -> bool {
 }
 
 /// Decodes a rollback guard, and checks that it is that of this node.
-fn decode_guard(
-    path: &Path,
-    frame: &[u8],
-    own: Fingerprint,
-) -> Result<RollbackGuard, DataDirError> {
-    let guard: RollbackGuard =
-        codec::decode(frame).map_err(|error| DataDirError::damaged(path, error))?;
+fn decode_guard(path: &Path, frame: &[u8], own: Fingerprint) -> Result<RollbackGuard, DataDirError> {
+    let guard: RollbackGuard = codec::decode(frame).map_err(|error| DataDirError::damaged(path, error))?;
     if guard.fingerprint != own {
         let reason = format!("it is the guard of another node, {}", guard.fingerprint);
         return Err(DataDirError::damaged(path, reason));
@@ -148,11 +139,7 @@ fn decode_guard(
 
 /// Counts this start, and syncs that before anything else happens. If the last start is lower than
 /// in the guard, a part of the directory was restored.
-fn count_boot(
-    files: &dyn Files,
-    guard: &RollbackGuard,
-    nonce: [u8; 16],
-) -> Result<Boot, DataDirError> {
+fn count_boot(files: &dyn Files, guard: &RollbackGuard, nonce: [u8; 16]) -> Result<Boot, DataDirError> {
     let last: Boot = files.decode(BOOT)?;
     let damaged = |reason: String| DataDirError::damaged(&files.path().join(BOOT), reason);
     if last.counter < guard.boot {

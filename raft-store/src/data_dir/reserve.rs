@@ -20,10 +20,7 @@ const ALMOST_FULL: u64 = 1 << 30;
 /// space again.
 pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
     let stat = statvfs(path.parent().unwrap_or(path))?;
-    Ok(update_for(
-        path,
-        stat.f_bavail.saturating_mul(stat.f_frsize),
-    ))
+    Ok(update_for(path, stat.f_bavail.saturating_mul(stat.f_frsize)))
 }
 
 fn update_for(path: &Path, free: u64) -> DiskHealth {
@@ -31,8 +28,7 @@ fn update_for(path: &Path, free: u64) -> DiskHealth {
     if reserve.is_err() && free >= FULL.saturating_add(BYTES) {
         // Some file systems cannot reserve space. Then an empty file remains, and nothing is tried
         // again.
-        let created = fs::File::create(path)
-            .and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, BYTES)?));
+        let created = fs::File::create(path).and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, BYTES)?));
         if let Err(error) = created {
             tracing::warn!(%error, "cannot reserve space on the disk");
         }

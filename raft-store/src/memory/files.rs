@@ -58,10 +58,7 @@ impl MemoryDisk {
     fn start(&self) -> MemoryFiles {
         let epoch = self.next_epoch();
         self.content.lock().locked = true;
-        MemoryFiles {
-            disk: self.clone(),
-            epoch,
-        }
+        MemoryFiles { disk: self.clone(), epoch }
     }
 
     fn path(&self) -> &Path {
@@ -75,13 +72,7 @@ impl Files for MemoryFiles {
     }
 
     fn read(&self, name: &'static str) -> Result<Vec<u8>, DataDirError> {
-        let file = self
-            .disk
-            .lock_for(self.epoch)?
-            .live
-            .files
-            .get(name)
-            .cloned();
+        let file = self.disk.lock_for(self.epoch)?.live.files.get(name).cloned();
         file.ok_or_else(|| DataDirError::damaged(&self.path().join(name), "the file is missing"))
     }
 
@@ -93,11 +84,7 @@ impl Files for MemoryFiles {
     }
 
     fn check_disk(&self) -> DiskHealth {
-        if self.disk.content.lock().full {
-            DiskHealth::Full
-        } else {
-            DiskHealth::Healthy
-        }
+        if self.disk.content.lock().full { DiskHealth::Full } else { DiskHealth::Healthy }
     }
 
     fn open_database(&self, _guard: &RollbackGuard) -> Result<Log, StoreError> {

@@ -43,11 +43,7 @@ pub(super) struct Logs {
 ///
 /// # Errors
 /// Returns an error that names the log, if a write up to the guard is unreadable or missing.
-pub(super) fn cut_torn_tail(
-    dir: &Path,
-    snapshot: &Path,
-    guard: &RollbackGuard,
-) -> Result<Logs, StoreError> {
+pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<Logs, StoreError> {
     let copy = copy_path(dir);
     disk::remove(&copy)?;
     let logs = wal::read_all(dir)?;
@@ -88,9 +84,7 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
         if newer.readable.first.is_some() && newer.readable.first != next {
             let (end, length) = (older.readable.end, older.length);
             let newer = newer.path.display();
-            let reason = format!(
-                "writes are missing after byte {end} of {length}: {newer} starts with a later one"
-            );
+            let reason = format!("writes are missing after byte {end} of {length}: {newer} starts with a later one");
             return Err(StoreError::damaged(&older.path, reason));
         }
     }
@@ -127,18 +121,11 @@ fn read_end(mut logs: Vec<Wal>) -> Result<Logs, StoreError> {
 
 impl Torn {
     /// Cuts the log in a copy of the database, opens that, and compares it with the guard.
-    fn check(
-        &self,
-        dir: &Path,
-        copy: &Path,
-        snapshot: &Path,
-        guard: &RollbackGuard,
-    ) -> Result<(), StoreError> {
+    fn check(&self, dir: &Path, copy: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<(), StoreError> {
         disk::copy_files(dir, copy)?;
         let name = self.path.file_name().unwrap_or_default();
         disk::truncate(&copy.join(name), self.readable)?;
-        let (database, mut found) =
-            super::load(copy, snapshot).map_err(|error| error.with_path(copy, dir))?;
+        let (database, mut found) = super::load(copy, snapshot).map_err(|error| error.with_path(copy, dir))?;
         found.written = Some(self.written);
         let committed = match guard.committed {
             Some(committed) => check::id_at(&database, committed.index)?,
@@ -146,10 +133,8 @@ impl Torn {
         };
         guard.check(&found.extent(), committed).map_err(|error| {
             let length = self.readable.saturating_add(self.dropped);
-            let reason = format!(
-                "it is unreadable from byte {} of {length} on; without the rest, {error}",
-                self.readable
-            );
+            let reason =
+                format!("it is unreadable from byte {} of {length} on; without the rest, {error}", self.readable);
             StoreError::damaged(&self.path, reason)
         })
     }

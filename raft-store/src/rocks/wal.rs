@@ -57,11 +57,7 @@ pub(super) fn read_all(dir: &Path) -> io::Result<Vec<Wal>> {
     logs.sort();
     let read = |(_number, path): (u64, PathBuf)| {
         let bytes = fs::read(&path).map_err(|error| disk::at(&path, error))?;
-        Ok(Wal {
-            length: bytes.len(),
-            readable: scan(&bytes),
-            path,
-        })
+        Ok(Wal { length: bytes.len(), readable: scan(&bytes), path })
     };
     logs.into_iter().map(read).collect()
 }
@@ -117,9 +113,7 @@ fn fragment(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     // The checksum of zeros is not zero, so an empty sector is not a fragment.
     let (checked, behind) = covered.split_at_checked(length.checked_add(1)?)?;
     let (&kind, payload) = checked.split_first()?;
-    let sum = u32::from_le_bytes(*sum)
-        .wrapping_sub(0xa282_ead8)
-        .rotate_left(15);
+    let sum = u32::from_le_bytes(*sum).wrapping_sub(0xa282_ead8).rotate_left(15);
     (crc32c::crc32c(checked) == sum).then_some((kind, payload, behind))
 }
 
@@ -130,10 +124,7 @@ impl Readable {
         let (count, _writes) = rest.split_first_chunk::<4>()?;
         let number = u64::from_le_bytes(*number);
         let next = number.checked_add(u64::from(u32::from_le_bytes(*count)))?;
-        if self
-            .last
-            .is_some_and(|last| last.checked_add(1) != Some(number))
-        {
+        if self.last.is_some_and(|last| last.checked_add(1) != Some(number)) {
             return None;
         }
         self.first.get_or_insert(number);
@@ -177,11 +168,7 @@ mod tests {
     #[test]
     fn a_torn_log_is_read_to_its_last_complete_record_r8() {
         let whole = log();
-        let all = Readable {
-            end: whole.len(),
-            first: Some(5),
-            last: Some(9),
-        };
+        let all = Readable { end: whole.len(), first: Some(5), last: Some(9) };
         assert_eq!(scan(&whole), all);
         let third = whole.len() - 107;
         for length in (0..whole.len()).step_by(53) {

@@ -16,11 +16,7 @@ pub const SIZES: [usize; 3] = [1, 3, 5];
 
 /// Adds and removes nodes. Nodes that are in the requested state already are left as they are, so
 /// that a repeated or late command changes nothing.
-pub(super) fn change(
-    state: &mut State,
-    join: &[Member],
-    leave: &BTreeSet<u64>,
-) -> Result<ApplyOutcome, Refusal> {
+pub(super) fn change(state: &mut State, join: &[Member], leave: &BTreeSet<u64>) -> Result<ApplyOutcome, Refusal> {
     let mut nodes = state.nodes.clone();
     for member in join {
         let mut known = nodes.iter();
@@ -36,10 +32,7 @@ pub(super) fn change(
                     let removed = known.find(|(_, node)| node.status == NodeStatus::Removed);
                     last = removed.map_or(last, |(id, _)| id.saturating_sub(1));
                 }
-                let joining = NodeRecord {
-                    member: member.clone(),
-                    status: NodeStatus::Joining,
-                };
+                let joining = NodeRecord { member: member.clone(), status: NodeStatus::Joining };
                 nodes.insert(last.saturating_add(1), joining);
             }
         }
@@ -68,10 +61,7 @@ pub fn apply_membership(state: &mut State, membership: &Membership) {
     };
     for (id, member) in membership.nodes() {
         // Only the first membership has nodes without a record.
-        state.nodes.entry(*id).or_insert_with(|| NodeRecord {
-            member: member.clone(),
-            status: NodeStatus::Voter,
-        });
+        state.nodes.entry(*id).or_insert_with(|| NodeRecord { member: member.clone(), status: NodeStatus::Voter });
     }
     for (id, node) in &mut state.nodes {
         match node.status {
@@ -79,8 +69,7 @@ pub fn apply_membership(state: &mut State, membership: &Membership) {
             NodeStatus::Leaving if membership.get_node(id).is_none() => {
                 node.status = NodeStatus::Removed;
             }
-            NodeStatus::Joining | NodeStatus::Voter | NodeStatus::Leaving | NodeStatus::Removed => {
-            }
+            NodeStatus::Joining | NodeStatus::Voter | NodeStatus::Leaving | NodeStatus::Removed => {}
         }
     }
 }

@@ -18,11 +18,7 @@ use crate::types::{Entry, EntryPayload, LogId, StoredMembership};
 const HASHES_MAX: usize = 4096;
 
 /// Applies one entry. Nothing is written: the entry is on the disks of a majority.
-pub(super) fn apply(
-    shared: &RwLock<Applied>,
-    auditor: &Auditor,
-    entry: &Entry,
-) -> io::Result<ApplyOutcome> {
+pub(super) fn apply(shared: &RwLock<Applied>, auditor: &Auditor, entry: &Entry) -> io::Result<ApplyOutcome> {
     let mut applied = shared.write().map_err(|_poisoned| poisoned())?;
     let changed = |state: &State| match &entry.payload {
         EntryPayload::Blank => Vec::new(),
@@ -64,10 +60,7 @@ pub(super) fn apply(
         auditor.emit(|| AuditEvent::Membership {
             entry: entry.log_id.into(),
             voters: membership.get_joint_config().clone(),
-            keys: membership
-                .nodes()
-                .map(|(id, member)| (*id, member.fingerprint))
-                .collect(),
+            keys: membership.nodes().map(|(id, member)| (*id, member.fingerprint)).collect(),
         });
     }
     Ok(outcome)
@@ -76,9 +69,7 @@ pub(super) fn apply(
 impl Applied {
     /// Remembers the time and the level of a grant.
     fn note_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
-        if let (Action::Advance(granted), ApplyOutcome::Granted { .. }) =
-            (&proposal.action, outcome)
-        {
+        if let (Action::Advance(granted), ApplyOutcome::Granted { .. }) = (&proposal.action, outcome) {
             let watermark = (granted.key, granted.chain, granted.kind);
             let grants = self.grants.entry(watermark).or_default();
             grants.at_s = proposal.at_s;
@@ -113,12 +104,10 @@ pub(super) fn emit_changes(auditor: &Auditor, at: LogId, before: &[Row], after: 
 /// format themselves cannot even be decoded.
 fn check_format(proposal: &Proposal, at: LogId) -> io::Result<()> {
     match proposal.action {
-        Action::Command(OperatorCommand::Format { format }) if format > FORMAT => {
-            Err(io::Error::other(format!(
-                "log entry {at} allows format {format}, and this version reads up to {FORMAT}; \
+        Action::Command(OperatorCommand::Format { format }) if format > FORMAT => Err(io::Error::other(format!(
+            "log entry {at} allows format {format}, and this version reads up to {FORMAT}; \
                  install the version of Quorate that the other nodes run"
-            )))
-        }
+        ))),
         Action::Command(_) | Action::Advance(_) | Action::Record(_) | Action::Permit(_) => Ok(()),
     }
 }

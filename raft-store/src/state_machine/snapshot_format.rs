@@ -30,13 +30,7 @@ pub(super) fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
         push(&mut body, &(ByteBuf::from(key), ByteBuf::from(value)))?;
     }
     let checksum = ring::digest::digest(&ring::digest::SHA256, &body);
-    Ok([
-        MAGIC.as_slice(),
-        &FORMAT.to_le_bytes(),
-        checksum.as_ref(),
-        &body,
-    ]
-    .concat())
+    Ok([MAGIC.as_slice(), &FORMAT.to_le_bytes(), checksum.as_ref(), &body].concat())
 }
 
 #[cfg(feature = "mutants")]
@@ -99,9 +93,8 @@ pub(super) fn check_rises(ours: &State, theirs: &State) -> io::Result<()> {
     }
     for (id, ours) in &ours.nodes {
         let theirs = theirs.nodes.get(id);
-        let same = theirs.is_some_and(|theirs| {
-            theirs.member.fingerprint == ours.member.fingerprint && theirs.status >= ours.status
-        });
+        let same = theirs
+            .is_some_and(|theirs| theirs.member.fingerprint == ours.member.fingerprint && theirs.status >= ours.status);
         if !same {
             return Err(damaged(format_args!(
                 "a snapshot has another record of node {id}: {theirs:?} instead of {ours:?}"
@@ -138,10 +131,7 @@ fn forbids_at_least(new: &HighWatermark, old: &HighWatermark) -> bool {
         (WatermarkState::Granted { .. }, WatermarkState::Closed) => false,
         (
             WatermarkState::Granted { digest, signature },
-            WatermarkState::Granted {
-                digest: old_digest,
-                signature: old_signature,
-            },
+            WatermarkState::Granted { digest: old_digest, signature: old_signature },
         ) => digest == old_digest && (old_signature.is_none() || signature == old_signature),
     }
 }
@@ -149,19 +139,13 @@ fn forbids_at_least(new: &HighWatermark, old: &HighWatermark) -> bool {
 /// Checks magic bytes, format and checksum, and returns the rest.
 fn check(bytes: &[u8]) -> io::Result<&[u8]> {
     let cut_off = || unreadable("it is cut off");
-    let rest = bytes
-        .strip_prefix(MAGIC)
-        .ok_or_else(|| unreadable("it does not start with QRSN"))?;
+    let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| unreadable("it does not start with QRSN"))?;
     let (format, rest) = rest.split_first_chunk::<2>().ok_or_else(cut_off)?;
     let format = u16::from_le_bytes(*format);
     if format != FORMAT {
-        return Err(unreadable(&format!(
-            "it has format {format}, and this version reads format {FORMAT}"
-        )));
+        return Err(unreadable(&format!("it has format {format}, and this version reads format {FORMAT}")));
     }
-    let (checksum, body) = rest
-        .split_first_chunk::<CHECKSUM_LEN>()
-        .ok_or_else(cut_off)?;
+    let (checksum, body) = rest.split_first_chunk::<CHECKSUM_LEN>().ok_or_else(cut_off)?;
     if ring::digest::digest(&ring::digest::SHA256, body).as_ref() != checksum {
         return Err(unreadable("its checksum does not match"));
     }
@@ -189,9 +173,7 @@ impl Frames<'_> {
         let len = usize::try_from(u32::from_le_bytes(*len)).map_err(io::Error::other)?;
         let (frame, rest) = rest.split_at_checked(len).ok_or_else(cut_off)?;
         self.0 = rest;
-        codec::decode(frame)
-            .map(Some)
-            .map_err(|error| unreadable(&error.to_string()))
+        codec::decode(frame).map(Some).map_err(|error| unreadable(&error.to_string()))
     }
 }
 

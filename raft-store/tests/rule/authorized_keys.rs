@@ -5,19 +5,10 @@ use super::*;
 #[test]
 fn only_requests_of_authorized_clients_are_allowed() {
     let clients = [tz1(), SecretKey::generate(Curve::P256).unwrap()];
-    let authorized = clients
-        .iter()
-        .map(|client| client.public_key().clone())
-        .collect();
+    let authorized = clients.iter().map(|client| client.public_key().clone()).collect();
     let baker = Baker::new(
         &tz1(),
-        Enrollment {
-            policy: Policy {
-                authorized_keys: authorized,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
+        Enrollment { policy: Policy { authorized_keys: authorized, ..enrollment().policy }, ..enrollment() },
     );
     let bytes = attestation(Curve::Ed25519, 0x13, 21);
     let signed_by = |client: &SecretKey, key: &PublicKey, bytes: &[u8]| {
@@ -27,10 +18,7 @@ fn only_requests_of_authorized_clients_are_allowed() {
             ..baker.request(attestation(Curve::Ed25519, 0x13, 21))
         }
     };
-    assert_eq!(
-        baker.refused(&baker.request(bytes.clone())),
-        Refusal::NotAuthenticated
-    );
+    assert_eq!(baker.refused(&baker.request(bytes.clone())), Refusal::NotAuthenticated);
     for client in &clients {
         baker.allowed(&signed_by(client, &baker.key, &bytes));
     }
@@ -38,15 +26,8 @@ fn only_requests_of_authorized_clients_are_allowed() {
     for wrong in [
         signed_by(&stranger, &baker.key, &bytes),
         signed_by(&clients[0], stranger.public_key(), &bytes),
-        signed_by(
-            &clients[0],
-            &baker.key,
-            &attestation(Curve::Ed25519, 0x12, 20),
-        ),
-        Request {
-            authentication: Some("edsigtXomBK".to_owned()),
-            ..baker.request(bytes.clone())
-        },
+        signed_by(&clients[0], &baker.key, &attestation(Curve::Ed25519, 0x12, 20)),
+        Request { authentication: Some("edsigtXomBK".to_owned()), ..baker.request(bytes.clone()) },
     ] {
         assert_eq!(baker.refused(&wrong), Refusal::BadAuthentication);
     }
@@ -59,10 +40,7 @@ fn an_authentication_may_have_a_high_s() {
     let baker = Baker::new(
         &tz1(),
         Enrollment {
-            policy: Policy {
-                authorized_keys: vec![client.public_key().clone()],
-                ..enrollment().policy
-            },
+            policy: Policy { authorized_keys: vec![client.public_key().clone()], ..enrollment().policy },
             ..enrollment()
         },
     );
@@ -82,10 +60,7 @@ fn an_authentication_may_have_a_high_s() {
     let high = Signature::from_raw(Curve::P256, &[r, &high].concat()).unwrap();
     assert_ne!(high, low);
     for signature in [low, high] {
-        baker.allowed(&Request {
-            authentication: Some(signature.to_string()),
-            ..baker.request(bytes.clone())
-        });
+        baker.allowed(&Request { authentication: Some(signature.to_string()), ..baker.request(bytes.clone()) });
     }
 }
 
@@ -94,17 +69,8 @@ fn the_message_is_checked_before_the_authentication() {
     let authorized = vec![tz1().public_key().clone()];
     let baker = Baker::new(
         &tz1(),
-        Enrollment {
-            policy: Policy {
-                authorized_keys: authorized,
-                ..enrollment().policy
-            },
-            ..enrollment()
-        },
+        Enrollment { policy: Policy { authorized_keys: authorized, ..enrollment().policy }, ..enrollment() },
     );
     let name = OperationName::Ballot;
-    assert_eq!(
-        baker.refused(&baker.request(ballot(0))),
-        Refusal::OperationNotAllowed { name }
-    );
+    assert_eq!(baker.refused(&baker.request(ballot(0))), Refusal::OperationNotAllowed { name });
 }

@@ -11,8 +11,7 @@ use raft_store::state::{Chains, Policy, SignatureMode, State};
 use tezos::{ChainId, Digest, Kind, LevelRound, Signature};
 
 use crate::requests::{
-    Agreed, CHAIN, MOST, OTHER_CHAIN, enrollment, hash, level, level_round, listed, message,
-    signature,
+    Agreed, CHAIN, MOST, OTHER_CHAIN, enrollment, hash, level, level_round, listed, message, signature,
 };
 
 /// One step of a history. Requests and commands are committed in the order of the history, so a
@@ -37,22 +36,11 @@ pub(crate) enum Step {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Command {
-    Enroll {
-        chains: Chains,
-        release: SignatureMode,
-        imports: Vec<ImportedWatermark>,
-    },
-    Edit {
-        chains: Option<Chains>,
-        release: Option<SignatureMode>,
-    },
+    Enroll { chains: Chains, release: SignatureMode, imports: Vec<ImportedWatermark> },
+    Edit { chains: Option<Chains>, release: Option<SignatureMode> },
     Disable,
     Enable,
-    Raise {
-        chain: ChainId,
-        kind: Option<Kind>,
-        level: u32,
-    },
+    Raise { chain: ChainId, kind: Option<Kind>, level: u32 },
 }
 
 type ChainKind = (ChainId, Kind);
@@ -95,10 +83,7 @@ impl Seen {
         let (chain_kind, at) = ((advance.chain, advance.kind), advance.level_round);
         let before = agreed.state.clone();
         match agreed.advance(advance.clone()) {
-            ApplyOutcome::Granted {
-                digest,
-                signatures: release,
-            } => {
+            ApplyOutcome::Granted { digest, signatures: release } => {
                 let key = &before.keys[&hash()];
                 assert!(key.enabled, "granted with a disabled key");
                 assert_eq!(digest, advance.digest, "granted another message");
@@ -106,25 +91,15 @@ impl Seen {
                     Some(at.level) >= key.policy.chains.first_level(advance.chain),
                     "granted below the first level"
                 );
-                assert!(
-                    self.highest.get(&chain_kind) <= Some(&at),
-                    "granted below an earlier grant"
-                );
-                assert!(
-                    self.closed.get(&chain_kind) < Some(&at),
-                    "granted a closed level and round"
-                );
+                assert!(self.highest.get(&chain_kind) <= Some(&at), "granted below an earlier grant");
+                assert!(self.closed.get(&chain_kind) < Some(&at), "granted a closed level and round");
                 let first = *self.granted.entry((chain_kind, at)).or_insert(digest);
                 assert_eq!(first, digest, "granted two messages for {at}");
                 self.highest.insert(chain_kind, at);
                 self.in_hand.push((advance, release));
             }
             ApplyOutcome::Replayed { digest, signature } => {
-                assert_eq!(
-                    self.granted.get(&(chain_kind, at)),
-                    Some(&digest),
-                    "replayed what was never granted"
-                );
+                assert_eq!(self.granted.get(&(chain_kind, at)), Some(&digest), "replayed what was never granted");
                 self.release(&advance, &signature);
                 assert_eq!(agreed.state, before, "a replay changed the state");
             }
@@ -151,10 +126,7 @@ impl Seen {
 
     fn record(&mut self, agreed: &mut Agreed, advance: Advance, ours: Signature) {
         let before = agreed.state.clone();
-        match agreed.action(Action::Record(Record {
-            advance: advance.clone(),
-            signature: ours,
-        })) {
+        match agreed.action(Action::Record(Record { advance: advance.clone(), signature: ours })) {
             ApplyOutcome::Recorded { digest, signature } => {
                 assert!(before.keys[&hash()].enabled, "recorded with a disabled key");
                 assert_eq!(digest, advance.digest, "recorded for another message");
@@ -169,17 +141,9 @@ impl Seen {
 
     fn release(&mut self, advance: &Advance, signature: &Signature) {
         let chain_kind = (advance.chain, advance.kind);
-        let released = self
-            .released
-            .entry((chain_kind, advance.level_round))
-            .or_default();
+        let released = self.released.entry((chain_kind, advance.level_round)).or_default();
         released.insert(signature.as_raw().to_vec());
-        assert_eq!(
-            released.len(),
-            1,
-            "two signatures released for {}",
-            advance.level_round
-        );
+        assert_eq!(released.len(), 1, "two signatures released for {}", advance.level_round);
     }
 
     fn command(&mut self, agreed: &mut Agreed, stale: bool, command: &Command) {
@@ -205,11 +169,7 @@ impl Seen {
                 .iter()
                 .map(|import| {
                     let round = import.round.map_or(MOST, |round| round.get());
-                    (
-                        import.chain,
-                        import.kind,
-                        level_round(import.level.get(), round),
-                    )
+                    (import.chain, import.kind, level_round(import.level.get(), round))
                 })
                 .collect(),
             Command::Raise { chain, kind, level } => {
@@ -218,10 +178,7 @@ impl Seen {
             Command::Edit { .. } | Command::Disable | Command::Enable => Vec::new(),
         };
         for (chain, one, at) in closed {
-            for kind in Kind::ALL
-                .iter()
-                .filter(|kind| one.is_none_or(|one| one == **kind))
-            {
+            for kind in Kind::ALL.iter().filter(|kind| one.is_none_or(|one| one == **kind)) {
                 let highest = self.closed.entry((chain, *kind)).or_insert(at);
                 *highest = at.max(*highest);
             }
@@ -248,45 +205,21 @@ impl Command {
     pub(crate) fn at(&self, generation: u64) -> OperatorCommand {
         let key = hash();
         match self.clone() {
-            Self::Enroll {
-                chains,
-                release,
-                imports,
-            } => OperatorCommand::Enroll(Box::new(Enrollment {
+            Self::Enroll { chains, release, imports } => OperatorCommand::Enroll(Box::new(Enrollment {
                 generation,
-                policy: Policy {
-                    chains,
-                    signatures: release,
-                    ..enrollment().policy
-                },
+                policy: Policy { chains, signatures: release, ..enrollment().policy },
                 imports,
                 ..enrollment()
             })),
             Self::Edit { chains, release } => {
-                let edit = Box::new(Edit {
-                    chains,
-                    signatures: release,
-                    ..Edit::default()
-                });
-                OperatorCommand::Edit {
-                    key,
-                    generation,
-                    edit,
-                }
+                let edit = Box::new(Edit { chains, signatures: release, ..Edit::default() });
+                OperatorCommand::Edit { key, generation, edit }
             }
             Self::Disable => OperatorCommand::Disable { key, generation },
             Self::Enable => OperatorCommand::Enable { key, generation },
-            Self::Raise {
-                chain,
-                kind,
-                level: to,
-            } => OperatorCommand::RaiseWatermark {
-                key,
-                generation,
-                chain,
-                kind,
-                level: level(to),
-            },
+            Self::Raise { chain, kind, level: to } => {
+                OperatorCommand::RaiseWatermark { key, generation, chain, kind, level: level(to) }
+            }
         }
     }
 }
@@ -303,17 +236,9 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
 }
 
 fn command() -> impl Strategy<Value = Command> {
-    let import = (
-        chain(),
-        prop::option::of(kind()),
-        any_level(),
-        prop::option::of(round()),
-    )
-        .prop_map(|(chain, kind, l, r)| ImportedWatermark {
-            chain,
-            kind,
-            level: level(l),
-            round: r.map(|r| level_round(0, r).round),
+    let import =
+        (chain(), prop::option::of(kind()), any_level(), prop::option::of(round())).prop_map(|(chain, kind, l, r)| {
+            ImportedWatermark { chain, kind, level: level(l), round: r.map(|r| level_round(0, r).round) }
         });
     prop_oneof![
         3 => (chains(), release(), prop::collection::vec(import, 0..3))
@@ -344,10 +269,7 @@ fn kind() -> impl Strategy<Value = Kind> {
 }
 
 fn release() -> impl Strategy<Value = SignatureMode> {
-    prop_oneof![
-        Just(SignatureMode::Deterministic),
-        Just(SignatureMode::Recorded)
-    ]
+    prop_oneof![Just(SignatureMode::Deterministic), Just(SignatureMode::Recorded)]
 }
 
 fn any_level() -> impl Strategy<Value = u32> {

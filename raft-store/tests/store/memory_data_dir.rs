@@ -79,10 +79,7 @@ async fn a_disk_is_used_by_one_process() {
     assert_eq!(third.boot().counter, 3);
     drop(second);
     let locked = disk.open_node([2; 16]).unwrap_err();
-    assert!(
-        matches!(locked, DataDirError::Locked { .. }),
-        "the dead hold nothing"
-    );
+    assert!(matches!(locked, DataDirError::Locked { .. }), "the dead hold nothing");
 }
 
 #[tokio::test]
@@ -103,10 +100,7 @@ async fn a_sync_covers_earlier_writes_and_notifies_in_order() {
     saving.await.unwrap().unwrap();
     first.await.unwrap().unwrap();
     second.try_recv().unwrap_err();
-    assert_eq!(
-        (log.durable().last, log.durable().vote),
-        (Some(id(1, 0)), Some(vote(1, 1)))
-    );
+    assert_eq!((log.durable().last, log.durable().vote), (Some(id(1, 0)), Some(vote(1, 1))));
     assert_eq!(disk.durable_log(), [id(1, 0)]);
     assert_eq!(notes.durable.lock().unwrap().len(), 2);
     let late = disk.begin_sync();
@@ -155,8 +149,5 @@ async fn a_log_older_than_its_guard_is_refused() {
     disk.set_image(before.with_files_of(&newer));
     let dir = disk.open_node([2; 16]).unwrap();
     let behind = dir.open_store(&Auditor::default()).unwrap_err();
-    assert!(
-        matches!(behind, DataDirError::RolledBack { .. }),
-        "{behind}"
-    );
+    assert!(matches!(behind, DataDirError::RolledBack { .. }), "{behind}");
 }

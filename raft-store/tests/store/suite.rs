@@ -4,9 +4,7 @@ use openraft::{
     StorageError,
     testing::log::{StoreBuilder, Suite},
 };
-use raft_store::{
-    database::Log, memory::MemoryDisk, rocks, state_machine::StateMachine, types::Types,
-};
+use raft_store::{database::Log, memory::MemoryDisk, rocks, state_machine::StateMachine, types::Types};
 
 struct OnDisk;
 

@@ -61,12 +61,7 @@ impl Killed {
         append(&mut log, 1, GUARDED, entries).await;
         let path = keep.path().join("node");
         copy(&whole, &path);
-        Self {
-            _keep: keep,
-            path,
-            guarded,
-            synced,
-        }
+        Self { _keep: keep, path, guarded, synced }
     }
 
     fn length(&self) -> usize {
@@ -110,9 +105,7 @@ async fn append_large(log: &mut Log, bytes: usize) {
 fn newest_log(path: &Path) -> PathBuf {
     let names = fs::read_dir(path.join("db")).unwrap();
     let logs = names.map(|entry| entry.unwrap().path());
-    logs.filter(|path| path.extension().is_some_and(|end| end == "log"))
-        .max()
-        .unwrap()
+    logs.filter(|path| path.extension().is_some_and(|end| end == "log")).max().unwrap()
 }
 
 /// Checks that opening fails twice with exit code 65 and the name of the log, and changes no byte.
@@ -129,10 +122,7 @@ fn refused_twice(killed: &Killed, texts: &[&str]) {
             assert!(text.contains(part), "{part:?} is not in {text:?}");
         }
         errors.push(text);
-        assert!(
-            killed.bytes() == before,
-            "a refused data directory was changed"
-        );
+        assert!(killed.bytes() == before, "a refused data directory was changed");
         assert!(!killed.path.join("db.checked").exists());
     }
     errors.dedup();
@@ -163,10 +153,7 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         let left = indexes(&mut log).await;
         let count = u64::try_from(left.len()).unwrap();
         assert_eq!(left, (0..count).collect::<Vec<_>>(), "a prefix");
-        assert!(
-            (GUARDED..120).contains(&count),
-            "{count} entries are left, the guard covers {GUARDED}"
-        );
+        assert!((GUARDED..120).contains(&count), "{count} entries are left, the guard covers {GUARDED}");
         assert_eq!(log.read_vote().await.unwrap(), Some(vote(2, 1)));
 
         // The node continues from there, and finds no damage later.
@@ -185,11 +172,7 @@ async fn a_hole_before_the_guard_is_refused_r8() {
     for at in [0, 1, 700, killed.guarded - SECTOR, killed.guarded - 1] {
         killed.hole(at);
         let texts = ["unreadable from byte", "the guard has"];
-        let texts = if at < 19 {
-            &["unreadable from its first record"][..]
-        } else {
-            &texts
-        };
+        let texts = if at < 19 { &["unreadable from its first record"][..] } else { &texts };
         refused_twice(&killed, texts);
         fs::write(newest_log(&killed.path), &sound).unwrap();
     }
@@ -265,12 +248,7 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     write(BLOCK - from).await;
     write(100).await;
     log.save_vote(&vote(2, 1)).await.unwrap();
-    let killed = Killed {
-        path: keep.path().join("killed"),
-        _keep: keep,
-        guarded,
-        synced: 0,
-    };
+    let killed = Killed { path: keep.path().join("killed"), _keep: keep, guarded, synced: 0 };
     copy(&path, &killed.path);
     let emptied = newest_log(&killed.path);
     let mut bytes = fs::read(&emptied).unwrap();
@@ -307,10 +285,7 @@ async fn other_damage_beside_a_torn_log_is_refused_r8() {
             let text = error.to_string();
             assert!(!text.contains("db.checked"), "{text}");
             assert!(text.contains(killed.path.to_str().unwrap()), "{text}");
-            assert!(
-                killed.bytes() == before,
-                "a refused data directory was changed"
-            );
+            assert!(killed.bytes() == before, "a refused data directory was changed");
         }
         fs::write(&path, sound).unwrap();
     }

@@ -1,12 +1,7 @@
 //! Helpers for the tests of all crates. With them, a test can say what this machine lacks: `make test`
 //! then names it as skipped, and in CI as failed.
 
-#![expect(
-    clippy::exit,
-    clippy::panic,
-    clippy::print_stdout,
-    reason = "this is a part of each test"
-)]
+#![expect(clippy::exit, clippy::panic, clippy::print_stdout, reason = "this is a part of each test")]
 
 use std::env;
 use std::fs::OpenOptions;

@@ -12,17 +12,11 @@ fuzz_target!(|message: &[u8]| {
             continue;
         };
         for end in 0..message.len() {
-            assert!(
-                SignableMessage::decode(*curve, message[..end].to_vec()).is_err(),
-                "cut at {end}"
-            );
+            assert!(SignableMessage::decode(*curve, message[..end].to_vec()).is_err(), "cut at {end}");
         }
         for more in 0..=u8::MAX {
             let longer = [message, &[more]].concat();
-            assert!(
-                SignableMessage::decode(*curve, longer).is_err(),
-                "one byte longer: {more}"
-            );
+            assert!(SignableMessage::decode(*curve, longer).is_err(), "one byte longer: {more}");
         }
         assert_eq!(whole.bytes(), message);
     }

@@ -6,9 +6,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use tezos::typed::trim;
-use tezos::{
-    ChainId, Curve, Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Signature,
-};
+use tezos::{ChainId, Curve, Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Signature};
 
 macro_rules! one_spelling {
     ($text:expr; $($word:ty),+) => {$(
@@ -31,10 +29,7 @@ fuzz_target!(|bytes: &[u8]| {
             );
         }
         if let Ok(secret) = SecretKey::parse(text) {
-            assert!(
-                SecretKey::parse(&secret.reveal())
-                    .is_ok_and(|same| same.public_key() == secret.public_key())
-            );
+            assert!(SecretKey::parse(&secret.reveal()).is_ok_and(|same| same.public_key() == secret.public_key()));
         }
     }
     for curve in Curve::ALL {

@@ -55,10 +55,7 @@ impl Sharing {
         if holders.contains(&0) || count > HOLDERS_MAX {
             return Err(SharingError::Holders);
         }
-        if coefficients
-            .iter()
-            .any(|key| key.curve() != Curve::Bls12_381)
-        {
+        if coefficients.iter().any(|key| key.curve() != Curve::Bls12_381) {
             return Err(SharingError::Curve);
         }
         let fits = (2..=count).contains(&threshold) && threshold.saturating_mul(2) > count;
@@ -67,12 +64,7 @@ impl Sharing {
         let mut bytes = format!("quorate sharing 1: {threshold} of {count}").into_bytes();
         bytes.extend(coefficients.iter().flat_map(PublicKey::as_raw));
         bytes.extend(holders.iter().flat_map(|holder| holder.to_be_bytes()));
-        Ok(Self {
-            public_key: public_key.clone(),
-            others: others.to_vec(),
-            holders,
-            id: Digest::of(&bytes),
-        })
+        Ok(Self { public_key: public_key.clone(), others: others.to_vec(), holders, id: Digest::of(&bytes) })
     }
 
     /// Splits a key, so that any `threshold` of the holders can sign. Returns the share of each holder. Shares of
@@ -147,9 +139,7 @@ impl Sharing {
     pub fn public_share(&self, holder: u64) -> Option<PublicKey> {
         let powers = Scalar::powers(*self.holders.get(&holder)?).take(self.threshold());
         let weights: Vec<u8> = powers.flat_map(Scalar::to_bytes).collect();
-        let points = self
-            .coefficients()
-            .map(|key| min_pk::PublicKey::from_bytes(key.as_raw()));
+        let points = self.coefficients().map(|key| min_pk::PublicKey::from_bytes(key.as_raw()));
         let points: Vec<_> = points.collect::<Result<_, _>>().ok()?;
         let sum = points.mult(&weights, BITS).to_public_key();
         PublicKey::from_raw(Curve::Bls12_381, &sum.compress()).ok()

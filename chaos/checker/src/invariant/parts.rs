@@ -26,12 +26,7 @@ pub(super) struct Parts<'c> {
 }
 
 impl<'c> Check<'c> for Parts<'c> {
-    fn see(
-        &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
-    ) {
+    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
         match (parsed.event, history.message(parsed)) {
             (Event::Traitor { node }, _) => drop(self.traitors.insert(*node)),
             (Event::Boot { node, .. }, _) => drop(self.boots.insert(*node, parsed.line)),
@@ -52,9 +47,7 @@ impl<'c> Check<'c> for Parts<'c> {
                 }
                 let (first, line) = *made.entry((key, level_round)).or_insert((id, parsed.line));
                 if first != id {
-                    let text = format!(
-                        "node {node} makes parts for two messages for {key} at {level_round}"
-                    );
+                    let text = format!("node {node} makes parts for two messages for {key} at {level_round}");
                     found.add(Invariant::I22, parsed, &[line], text);
                 }
             }
@@ -73,11 +66,7 @@ impl<'c> Check<'c> for Parts<'c> {
     }
 
     fn end(&mut self, history: &'c ParsedHistory<'c>, found: &mut Findings) {
-        if let Some(last) = history
-            .lines
-            .last()
-            .filter(|_| !self.traitors.is_empty() && !self.has_parts)
-        {
+        if let Some(last) = history.lines.last().filter(|_| !self.traitors.is_empty() && !self.has_parts) {
             let text = "no honest node made a part, so the run proves nothing".to_owned();
             found.add(Invariant::Evidence, last, &[], text);
         }
@@ -87,10 +76,7 @@ impl<'c> Check<'c> for Parts<'c> {
 /// Says why a shared key must not have signed a message at this line.
 fn forbidden(message: &Message<'_>, line: usize) -> Option<String> {
     let key = message.key;
-    match (
-        message.consensus(),
-        message.first_asked.is_some_and(|asked| asked < line),
-    ) {
+    match (message.consensus(), message.first_asked.is_some_and(|asked| asked < line)) {
         (None, _) => Some(format!("something of {key} that is no consensus message")),
         (Some(_), false) => Some(format!("a message of {key} that no baker requested")),
         (Some(_), true) => None,

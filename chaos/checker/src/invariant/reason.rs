@@ -36,22 +36,14 @@ struct Highest {
 }
 
 impl<'c> Check<'c> for Reasons<'c> {
-    fn see(
-        &mut self,
-        parsed: &ParsedLine<'c>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
-    ) {
+    fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
         match parsed.event {
             Event::Run { keys, .. } => {
                 let keys = keys.iter().map(|key| (&*key.key, parsed.line));
                 self.enrolled.extend(keys);
             }
             Event::OperatorAsked { command, action } => self.ordered(*command, action),
-            Event::OperatorReplied {
-                command,
-                reply: OperatorReply::Committed | OperatorReply::Drained,
-            } => {
+            Event::OperatorReplied { command, reply: OperatorReply::Committed | OperatorReply::Drained } => {
                 if let Some(key) = self.enrollments.get(command) {
                     self.enrolled.entry(key).or_insert(parsed.line);
                 }
@@ -86,11 +78,7 @@ impl<'c> Reasons<'c> {
         let Some((watermark_key, level_round)) = message.consensus() else {
             return;
         };
-        let this = || Highest {
-            level_round,
-            message: id,
-            contested: false,
-        };
+        let this = || Highest { level_round, message: id, contested: false };
         let highest = self.asked.entry(watermark_key).or_insert_with(this);
         if level_round > highest.level_round {
             *highest = this();
@@ -99,13 +87,7 @@ impl<'c> Reasons<'c> {
         }
     }
 
-    fn answered(
-        &mut self,
-        status: u16,
-        parsed: &ParsedLine<'_>,
-        history: &'c ParsedHistory<'c>,
-        found: &mut Findings,
-    ) {
+    fn answered(&mut self, status: u16, parsed: &ParsedLine<'_>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
         let (Some((_, message)), Some(asked)) = (history.message(parsed), parsed.asked) else {
             return;
         };
@@ -116,9 +98,7 @@ impl<'c> Reasons<'c> {
             (404, _) if self.is_enrolled(message, asked) => {
                 format!("{} is reported as unknown, but is enrolled", message.key)
             }
-            (409, Some((watermark_key, level_round)))
-                if !self.is_reasonable(watermark_key, level_round, history) =>
-            {
+            (409, Some((watermark_key, level_round))) if !self.is_reasonable(watermark_key, level_round, history) => {
                 format!(
                     "{watermark_key} is refused at {level_round}, without an equal or higher request and \
                      without a command for the key"
@@ -146,8 +126,7 @@ impl<'c> Reasons<'c> {
         history: &ParsedHistory<'_>,
     ) -> bool {
         let taken = self.asked.get(&watermark_key).is_some_and(|highest| {
-            highest.level_round > level_round
-                || (highest.level_round == level_round && highest.contested)
+            highest.level_round > level_round || (highest.level_round == level_round && highest.contested)
         });
         let key = history.keys.iter().find(|key| key.key == watermark_key.key);
         taken
@@ -156,25 +135,16 @@ impl<'c> Reasons<'c> {
     }
 
     /// Returns whether the policy at the start of the run forbids the message.
-    fn is_barred(
-        &self,
-        key: &Key,
-        watermark_key: WatermarkKey<'_>,
-        level_round: LevelRound,
-    ) -> bool {
+    fn is_barred(&self, key: &Key, watermark_key: WatermarkKey<'_>, level_round: LevelRound) -> bool {
         let first_levels = key.first_levels.iter().map(|(_, first_level)| *first_level);
         let first_level = first_levels.max().unwrap_or(i64::MAX);
         // With first level 0, the first request decides where the key starts.
         let from = match first_level {
-            0 => self
-                .began
-                .get(&(watermark_key.key, watermark_key.chain))
-                .copied(),
+            0 => self.began.get(&(watermark_key.key, watermark_key.chain)).copied(),
             first_level => Some(first_level),
         };
         let is_burnt = key.closed.iter().any(|watermark| {
-            WatermarkKey::of(watermark).0 == watermark_key
-                && level_round <= WatermarkKey::of(watermark).1
+            WatermarkKey::of(watermark).0 == watermark_key && level_round <= WatermarkKey::of(watermark).1
         });
         level_round.level < first_level
             || is_burnt

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::history::{
-    Action, Entry, Event, HighWatermark, Key, Kind, Line, OperatorReply, SignatureMode,
-};
+use checker::history::{Action, Entry, Event, HighWatermark, Key, Kind, Line, OperatorReply, SignatureMode};
 use checker::{CheckResult, Invariant, check};
 
 use crate::baker::{Baker, Message};
@@ -58,12 +56,7 @@ impl World {
     }
 
     fn bootstrap(&mut self, keys: Vec<Key>) {
-        self.say(Event::Run {
-            scenario: "by hand".to_owned(),
-            seed: Some(7),
-            nodes: NODES.to_vec(),
-            keys,
-        });
+        self.say(Event::Run { scenario: "by hand".to_owned(), seed: Some(7), nodes: NODES.to_vec(), keys });
         for node in NODES {
             self.say(Event::Boot { node, counter: 1 });
         }
@@ -102,11 +95,7 @@ impl World {
     }
 
     pub(crate) fn vote(&mut self, node: u64, term: u64, candidate: u64) -> usize {
-        self.say(Event::Vote {
-            node,
-            term,
-            candidate,
-        })
+        self.say(Event::Vote { node, term, candidate })
     }
 
     pub(crate) fn leads(&mut self, node: u64, term: u64) -> usize {
@@ -122,45 +111,23 @@ impl World {
     pub(crate) fn ask_for(&mut self, key: String, bytes: String) -> u64 {
         self.requests += 1;
         let request = self.requests;
-        self.say(Event::Asked {
-            request,
-            client: 1,
-            node: 1,
-            key,
-            bytes,
-        });
+        self.say(Event::Asked { request, client: 1, node: 1, key, bytes });
         request
     }
 
     pub(crate) fn next_entry(&mut self) -> Entry {
         self.index += 1;
-        Entry {
-            term: self.term,
-            index: self.index,
-        }
+        Entry { term: self.term, index: self.index }
     }
 
-    pub(crate) fn durable(
-        &mut self,
-        node: u64,
-        entry: Entry,
-        watermark: Option<HighWatermark>,
-    ) -> usize {
-        self.say(Event::Durable {
-            node,
-            entry,
-            watermark,
-        })
+    pub(crate) fn durable(&mut self, node: u64, entry: Entry, watermark: Option<HighWatermark>) -> usize {
+        self.say(Event::Durable { node, entry, watermark })
     }
 
     pub(crate) fn applied(&mut self, node: u64, entry: Entry, watermark: HighWatermark) -> usize {
         let watermarks = self.watermarks.entry(node).or_default();
         watermarks.insert((watermark.key.clone(), watermark.kind), watermark.clone());
-        self.say(Event::Applied {
-            node,
-            entry,
-            watermark,
-        })
+        self.say(Event::Applied { node, entry, watermark })
     }
 
     pub(crate) fn made(&mut self, node: u64, message: &Message, signature: &str) -> usize {
@@ -172,13 +139,7 @@ impl World {
         })
     }
 
-    pub(crate) fn released(
-        &mut self,
-        node: u64,
-        entry: Option<Entry>,
-        message: &Message,
-        signature: &str,
-    ) -> usize {
+    pub(crate) fn released(&mut self, node: u64, entry: Option<Entry>, message: &Message, signature: &str) -> usize {
         self.say(Event::Released {
             node,
             entry,
@@ -189,12 +150,7 @@ impl World {
     }
 
     pub(crate) fn answered(&mut self, request: u64, status: u16, signature: Option<&str>) -> usize {
-        self.say(Event::Answered {
-            request,
-            status,
-            signature: signature.map(str::to_owned),
-            text: String::new(),
-        })
+        self.say(Event::Answered { request, status, signature: signature.map(str::to_owned), text: String::new() })
     }
 
     /// Grants a message on all nodes.
@@ -275,10 +231,7 @@ impl World {
 
     /// Ends all faults. A new level must be signed within a second.
     pub(crate) fn healed(&mut self) -> usize {
-        self.say(Event::Healed {
-            bound_us: 1_000_000,
-            nodes: NODES.to_vec(),
-        })
+        self.say(Event::Healed { bound_us: 1_000_000, nodes: NODES.to_vec() })
     }
 
     /// Reports the state of all nodes.
@@ -331,9 +284,5 @@ pub(crate) fn rejected(result: &CheckResult, invariant: Invariant, text: &str) {
 #[track_caller]
 pub(crate) fn rejected_at(result: &CheckResult, invariant: Invariant, text: &str, lines: &[usize]) {
     rejected(result, invariant, text);
-    assert_eq!(
-        result.violations[0].lines, lines,
-        "{:#?}",
-        result.violations
-    );
+    assert_eq!(result.violations[0].lines, lines, "{:#?}", result.violations);
 }

@@ -47,9 +47,7 @@ impl Program {
             .spawn()
             .unwrap();
         let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap())
-            .read_line(&mut line)
-            .unwrap();
+        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         assert!(line.starts_with("mounted on "), "{line}");
         Self { child, directory }
     }
@@ -59,12 +57,7 @@ impl Program {
     }
 
     fn ctl(&self, command: &str) -> Output {
-        lossyfs()
-            .arg("ctl")
-            .arg(self.directory.path().join("control"))
-            .args(command.split(' '))
-            .output()
-            .unwrap()
+        lossyfs().arg("ctl").arg(self.directory.path().join("control")).args(command.split(' ')).output().unwrap()
     }
 
     fn json(&self, command: &str) -> Value {
@@ -131,13 +124,8 @@ fn a_command_waits_for_the_mount() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
-    let early = lossyfs()
-        .arg("ctl")
-        .arg(directory.path().join("control"))
-        .arg("stats")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let early =
+        lossyfs().arg("ctl").arg(directory.path().join("control")).arg("stats").stdout(Stdio::piped()).spawn().unwrap();
     let program = Program::start_in(directory, "control");
     assert!(early.wait_with_output().unwrap().status.success());
     drop(program);
@@ -156,12 +144,8 @@ fn the_example_in_the_readme_works() {
     let program = Path::new(env!("CARGO_BIN_EXE_lossyfs"));
     let path = std::env::var("PATH").unwrap();
     let path = format!("{}:{path}", program.parent().unwrap().display());
-    let output = Command::new("sh")
-        .args(["-c", block])
-        .env("PATH", path)
-        .current_dir(directory.path())
-        .output()
-        .unwrap();
+    let output =
+        Command::new("sh").args(["-c", block]).env("PATH", path).current_dir(directory.path()).output().unwrap();
     let said = String::from_utf8(output.stderr.clone()).unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(!said.contains("error: "), "{said}");
@@ -173,12 +157,7 @@ fn the_example_in_the_readme_works() {
 
 /// Returns the error message of a mount that must fail.
 fn refused(point: &Path, control: &Path) -> String {
-    let output = lossyfs()
-        .arg(point)
-        .arg("--control")
-        .arg(control)
-        .output()
-        .unwrap();
+    let output = lossyfs().arg(point).arg("--control").arg(control).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
@@ -213,10 +192,7 @@ fn a_file_is_not_a_mount_point() {
     let file = directory.path().join("file");
     fs::write(&file, "here").unwrap();
     let control = directory.path().join("control");
-    for (point, words) in [
-        (file.clone(), "not a directory"),
-        (directory.path().join("none"), "No such"),
-    ] {
+    for (point, words) in [(file.clone(), "not a directory"), (directory.path().join("none"), "No such")] {
         let said = refused(&point, &control);
         assert!(said.contains(words), "{said}");
         assert!(said.contains(point.to_str().unwrap()), "{said}");
@@ -288,12 +264,7 @@ fn a_stale_mount_is_unmounted_and_returned() {
     let Some(mut program) = Program::start() else {
         return;
     };
-    let data = program
-        .directory
-        .path()
-        .join("data")
-        .canonicalize()
-        .unwrap();
+    let data = program.directory.path().join("data").canonicalize().unwrap();
     let take_away = || lossyfs::detach_below(program.directory.path()).unwrap();
     assert_eq!(take_away(), std::slice::from_ref(&data));
     assert!(!is_mounted(&data));

@@ -13,10 +13,7 @@ use lossyfs::{AfterEio, Options, Slow, Survival};
 
 #[test]
 fn a_failed_fsync_loses_data_and_the_next_one_succeeds() {
-    for (after, seen) in [
-        (AfterEio::Cached, &b"oldnew"[..]),
-        (AfterEio::Evicted, b"old"),
-    ] {
+    for (after, seen) in [(AfterEio::Cached, &b"oldnew"[..]), (AfterEio::Evicted, b"old")] {
         let Some(rig) = Rig::start(Options::default()) else {
             return;
         };
@@ -26,8 +23,7 @@ fn a_failed_fsync_loses_data_and_the_next_one_succeeds() {
         file.write_all(b"new").unwrap();
         let error = file.sync_data().unwrap_err();
         assert_eq!(error.raw_os_error(), Some(5));
-        file.sync_data()
-            .expect("as on Linux: reported once, clean since then");
+        file.sync_data().expect("as on Linux: reported once, clean since then");
         assert_eq!(rig.read("file").unwrap(), seen, "{after:?}");
         file.write_all_at(b"later", 6).unwrap();
         file.sync_data().unwrap();
@@ -71,20 +67,14 @@ fn a_full_disk_refuses_writes_until_there_is_space() {
     let stat = rustix::fs::statvfs(rig.root()).unwrap();
     assert_eq!(stat.f_bavail, 3, "statfs tells the truth");
     let written = file.write(&[2; 100_000]).unwrap();
-    assert_eq!(
-        written,
-        4 * 4096 - 100,
-        "the rest of its page and three more"
-    );
+    assert_eq!(written, 4 * 4096 - 100, "the rest of its page and three more");
     let error = file.write(&[2; 10]).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StorageFull);
     assert!(rig.control.stats().enospcs > 0);
     assert_eq!(rig.control.stats().free_bytes, 0);
-    file.write_all_at(&[3; 50], 0)
-        .expect("what has a page may change");
+    file.write_all_at(&[3; 50], 0).expect("what has a page may change");
     fs::remove_file(rig.path("ballast")).unwrap();
-    file.write_all(&[2; 8192])
-        .expect("two pages are free again");
+    file.write_all(&[2; 8192]).expect("two pages are free again");
     assert!(file.write(&[2; 4096]).is_err());
     rig.control.space();
     file.write_all(&[2; 100_000]).unwrap();
@@ -94,10 +84,7 @@ fn a_full_disk_refuses_writes_until_there_is_space() {
 
 #[test]
 fn reserved_space_counts_toward_the_size_of_the_disk() {
-    let Some(rig) = Rig::start(Options {
-        capacity_bytes: 64 * 4096,
-        ..Options::default()
-    }) else {
+    let Some(rig) = Rig::start(Options { capacity_bytes: 64 * 4096, ..Options::default() }) else {
         return;
     };
     let file = rig.create("file");
@@ -108,8 +95,7 @@ fn reserved_space_counts_toward_the_size_of_the_disk() {
     assert_eq!(error, rustix::io::Errno::NOSPC);
     let mut other = rig.create("other");
     assert_eq!(other.write(&[0; 30_000]).unwrap(), 4 * 4096);
-    file.write_all_at(&[7; 4096], 59 * 4096)
-        .expect("it was reserved");
+    file.write_all_at(&[7; 4096], 59 * 4096).expect("it was reserved");
 }
 
 #[test]
@@ -139,9 +125,7 @@ fn never(rig: &Rig, reboots_at_once: bool) {
     file.write_all(b"never").unwrap();
     let waiting = thread::spawn(move || file.sync_all());
     let limit = Duration::from_secs(20);
-    rig.control
-        .wait("the slow fsync", limit, |stats| stats.slowed > before)
-        .unwrap();
+    rig.control.wait("the slow fsync", limit, |stats| stats.slowed > before).unwrap();
     // Other requests do not wait for the slow fsync.
     assert_eq!(rig.read("file").unwrap(), b"slownever");
     if !reboots_at_once {
@@ -156,10 +140,7 @@ fn never(rig: &Rig, reboots_at_once: bool) {
 #[test]
 fn a_seed_gives_the_same_delays() {
     let delays = |seed| {
-        let rig = Rig::start(Options {
-            seed,
-            ..Options::default()
-        })?;
+        let rig = Rig::start(Options { seed, ..Options::default() })?;
         let file = rig.durable("file", &[]);
         rig.control.slow(Slow::Stalls {
             usual: Duration::from_micros(100),
@@ -178,10 +159,7 @@ fn a_seed_gives_the_same_delays() {
     let Some(first) = delays(1) else { return };
     let rare = first.iter().filter(|delay| **delay == 5000).count();
     assert!((3..30).contains(&rare), "{rare} of 60 with one in five");
-    assert_eq!(
-        first.iter().filter(|delay| **delay == 100).count(),
-        60 - rare
-    );
+    assert_eq!(first.iter().filter(|delay| **delay == 100).count(), 60 - rare);
     assert_eq!(delays(1).unwrap(), first);
     assert_ne!(delays(2).unwrap(), first);
 }
@@ -202,17 +180,9 @@ fn a_lying_disk_loses_data_until_it_stops_lying() {
     let mut file = File::options().append(true).open(rig.path("file")).unwrap();
     file.write_all(b"lie").unwrap();
     file.sync_all().unwrap();
-    assert_eq!(
-        rig.control.stats().lies,
-        2,
-        "a disk does not get honest by a reboot"
-    );
+    assert_eq!(rig.control.stats().lies, 2, "a disk does not get honest by a reboot");
     rig.control.lie(false);
     file.sync_all().unwrap();
     rig.control.reboot(Survival::Drop, 0);
-    assert_eq!(
-        rig.read("file").unwrap(),
-        b"truelie",
-        "its cache was written"
-    );
+    assert_eq!(rig.read("file").unwrap(), b"truelie", "its cache was written");
 }

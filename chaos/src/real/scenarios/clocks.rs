@@ -47,21 +47,9 @@ struct Clock {
 }
 
 const CLOCKS: [Clock; 3] = [
-    Clock {
-        name: "wall clock an hour ahead",
-        text: "+3600",
-        off_s: HOUR_S - OFF_S,
-    },
-    Clock {
-        name: "wall clock an hour behind",
-        text: "-3600",
-        off_s: OFF_S - HOUR_S,
-    },
-    Clock {
-        name: "wall clock ten times too fast",
-        text: "+0 x10",
-        off_s: OFF_S,
-    },
+    Clock { name: "wall clock an hour ahead", text: "+3600", off_s: HOUR_S - OFF_S },
+    Clock { name: "wall clock an hour behind", text: "-3600", off_s: OFF_S - HOUR_S },
+    Clock { name: "wall clock ten times too fast", text: "+0 x10", off_s: OFF_S },
 ];
 
 const RIGHT: &str = "+0";
@@ -117,12 +105,7 @@ fn set(context: &ScenarioContext, node: u64, text: &str) -> Result<(), ScenarioE
 }
 
 /// Waits until the clock of a node is wrong enough. Returns the difference in seconds.
-async fn is_off(
-    context: &ScenarioContext,
-    node: u64,
-    clock: Clock,
-    since_us: u64,
-) -> Result<i64, ScenarioError> {
+async fn is_off(context: &ScenarioContext, node: u64, clock: Clock, since_us: u64) -> Result<i64, ScenarioError> {
     let audit = context.world()?.machine(node)?.audit();
     let look = || async {
         let off_s = off_s(&audit, since_us).ok_or("it wrote nothing since")?;

@@ -98,20 +98,11 @@ const SLOW: Duration = Duration::from_millis(20);
 const NAME: &str = "power cut during a snapshot";
 
 async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
-    let settings = Settings {
-        sections: vec![format!("[snapshots]\nevery_entries = {SNAPSHOT_EVERY}\n")],
-        ..Settings::default()
-    };
+    let settings =
+        Settings { sections: vec![format!("[snapshots]\nevery_entries = {SNAPSHOT_EVERY}\n")], ..Settings::default() };
     context.cluster_with_power(&settings).await?;
-    for survival in [
-        Survival::Drop,
-        Survival::Torn,
-        Survival::Prefix,
-        Survival::Random,
-    ] {
-        let node = *NODES
-            .get(context.random.random_range(0..NODES.len()))
-            .unwrap_or(&1);
+    for survival in [Survival::Drop, Survival::Torn, Survival::Prefix, Survival::Random] {
+        let node = *NODES.get(context.random.random_range(0..NODES.len())).unwrap_or(&1);
         wait_for_a_snapshot(context, node).await?;
         let cut = context.cut_power(NAME, &[node])?;
         context.world()?.machine(node)?.disk()?.slow(Slow::Not);
@@ -131,10 +122,7 @@ async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(),
     let deadline = Deadline::after(PATIENCE);
     while !staged.exists() {
         if deadline.passed() {
-            return Err(ScenarioError::no_effect(
-                NAME,
-                format!("{} was never seen", staged.display()),
-            ));
+            return Err(ScenarioError::no_effect(NAME, format!("{} was never seen", staged.display())));
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -74,12 +74,7 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     tokio::time::sleep(SWAPPED).await;
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
-    let fault = context.fault(
-        began_us,
-        name,
-        &pair,
-        &format!("node {third} finds them at {moved:?}"),
-    );
+    let fault = context.fault(began_us, name, &pair, &format!("node {third} finds them at {moved:?}"));
     context.world_mut()?.start(&pair)?;
     context.world_mut()?.ready(&NODES).await?;
     context.fault_ended(fault);
@@ -87,11 +82,7 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 }
 
 /// Returns where the third node finds the two others.
-async fn addresses(
-    context: &ScenarioContext,
-    third: u64,
-    pair: [u64; 2],
-) -> Result<Vec<String>, String> {
+async fn addresses(context: &ScenarioContext, third: u64, pair: [u64; 2]) -> Result<Vec<String>, String> {
     let world = context.world().map_err(|error| error.to_string())?;
     let status = world.status(third).await;
     let nodes = status.map_err(|error| error.to_string())?.nodes.into_iter();
@@ -118,10 +109,8 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         let fault = "data directories swapped while running".to_owned();
         return Err(ScenarioError::NoEffect { fault, instead });
     }
-    let mut proof = format!(
-        "node {killed} found the data directory of node {running}: {}",
-        copies::last_log_line(&log)
-    );
+    let mut proof =
+        format!("node {killed} found the data directory of node {running}: {}", copies::last_log_line(&log));
 
     swap_between_writes(context, pair).await?;
     guard_is_written(context, running).await?;
@@ -129,20 +118,14 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     // This is its own data directory, but with the rollback guard of the other node.
     context.world_mut()?.start(&[killed])?;
     if let Some(code) = refuses(context, killed).await? {
-        proof.push_str(&format!(
-            "; back on its own, it ended with {code}: {}",
-            copies::last_log_line(&log)
-        ));
+        proof.push_str(&format!("; back on its own, it ended with {code}: {}", copies::last_log_line(&log)));
         context.lost.insert(killed);
     }
     let name = "data directories swapped while running";
     let fault = context.fault(began_us, name, &pair, &proof);
     context.world_mut()?.kill(&[running])?;
     context.world_mut()?.start(&[running])?;
-    let sound: Vec<u64> = NODES
-        .into_iter()
-        .filter(|id| !context.lost.contains(id))
-        .collect();
+    let sound: Vec<u64> = NODES.into_iter().filter(|id| !context.lost.contains(id)).collect();
     context.world_mut()?.ready(&sound).await?;
     context.fault_ended(fault);
     context.wait_for_signatures(2).await
@@ -150,10 +133,7 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
 
 /// Swaps the directories while no node replaces one of its files. In the middle of that, a node would not
 /// find its new file, and end.
-async fn swap_between_writes(
-    context: &ScenarioContext,
-    pair: [u64; 2],
-) -> Result<(), ScenarioError> {
+async fn swap_between_writes(context: &ScenarioContext, pair: [u64; 2]) -> Result<(), ScenarioError> {
     let world = context.world()?;
     let running = world.running();
     let running = pair.into_iter().filter(|id| running.contains(id));
@@ -164,9 +144,7 @@ async fn swap_between_writes(
         for machine in &machines {
             machine.pause().await?;
             let files = copies::files(&machine.process().data_dir())?;
-            is_writing |= files
-                .iter()
-                .any(|file| file.extension().is_some_and(|end| end == "new"));
+            is_writing |= files.iter().any(|file| file.extension().is_some_and(|end| end == "new"));
         }
         let swapped = match is_writing {
             true => Err(ScenarioError::step("a node is writing a file")),
@@ -181,12 +159,7 @@ async fn swap_between_writes(
 
 /// Waits until a running node has written its rollback guard again.
 async fn guard_is_written(context: &ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    let guard = context
-        .world()?
-        .machine(node)?
-        .process()
-        .data_dir()
-        .join("rollback-guard");
+    let guard = context.world()?.machine(node)?.process().data_dir().join("rollback-guard");
     let before = fs::read(&guard).map_err(ScenarioError::file(&guard))?;
     let look = || async {
         let now = fs::read(&guard).map_err(|error| error.to_string())?;
@@ -205,18 +178,14 @@ async fn refuses(context: &mut ScenarioContext, node: u64) -> Result<Option<i32>
         match context.world_mut()?.ended(node, Duration::ZERO).await {
             Ok(code @ Some(65 | 66)) => return Ok(code),
             Ok(other) => {
-                return Err(ScenarioError::step(format!(
-                    "node {node} ended with {other:?}"
-                )));
+                return Err(ScenarioError::step(format!("node {node} ended with {other:?}")));
             }
             Err(_still_runs) => {}
         }
         match context.world()?.status(node).await {
             Ok(status) if status.leader.is_some() => return Ok(None),
             Ok(_) | Err(_) if deadline.passed() => {
-                return Err(ScenarioError::step(format!(
-                    "node {node} neither ends nor joins"
-                )));
+                return Err(ScenarioError::step(format!("node {node} neither ends nor joins")));
             }
             Ok(_) | Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
         }

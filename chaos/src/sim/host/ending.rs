@@ -26,11 +26,7 @@ impl Host {
         let left = match crash {
             Crash::Kill => {
                 self.disk.crash();
-                if pending > 0 {
-                    Left::UnsyncedBytes
-                } else {
-                    Left::Nothing
-                }
+                if pending > 0 { Left::UnsyncedBytes } else { Left::Nothing }
             }
             Crash::PowerCut => self.cut_power(pending),
         };
@@ -69,10 +65,7 @@ impl Host {
             return false;
         };
         let (drain, cluster) = (running.drain.clone(), running.cluster.clone());
-        let draining = running
-            .process
-            .tasks()
-            .spawn(async move { drain.run(&cluster).await });
+        let draining = running.process.tasks().spawn(async move { drain.run(&cluster).await });
         let drained = timeout(DRAIN_LIMIT, running.process.outlives(draining)).await;
         if !matches!(drained, Ok(Ok(Ok(())))) || !self.end_process() {
             return false;
@@ -97,9 +90,7 @@ impl Host {
             }
             EXIT_IO => self.start_later(Duration::from_secs(1)),
             EXIT_FOREIGN if self.membership() != Membership::Member => {
-                self.environment
-                    .coverage
-                    .count("event: removed node stopped");
+                self.environment.coverage.count("event: removed node stopped");
                 self.set_membership(Membership::Removed);
             }
             _ if self.environment.plan.theme == Theme::Traitor => {
@@ -107,9 +98,7 @@ impl Host {
                 self.start_later(Duration::from_secs(1));
             }
             _ if self.disk_replaced() => {
-                self.environment
-                    .coverage
-                    .count("event: untrusted peer stopped");
+                self.environment.coverage.count("event: untrusted peer stopped");
             }
             _ => {
                 let text = format!("{self:?} exited with {code}: {reason}");

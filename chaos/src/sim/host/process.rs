@@ -30,18 +30,11 @@ const PURGE_BATCH: u64 = 1;
 
 impl Host {
     /// Does what `quorate node` does until the node has joined its cluster.
-    pub(super) async fn join_cluster(
-        &self,
-        process: &Arc<ProcessRun>,
-        boot: u64,
-    ) -> Result<Running, (u8, String)> {
+    pub(super) async fn join_cluster(&self, process: &Arc<ProcessRun>, boot: u64) -> Result<Running, (u8, String)> {
         let environment = &self.environment;
         let index = self.machine.0.saturating_mul(1000).saturating_add(boot);
         let nonce = Dice::new(environment.plan.seed, RngStream::Product, index).bytes();
-        let data_dir = self
-            .disk
-            .open_node(nonce)
-            .map_err(|error| (error.exit_code(), error.to_string()))?;
+        let data_dir = self.disk.open_node(nonce).map_err(|error| (error.exit_code(), error.to_string()))?;
         environment.boots.add(data_dir.boot(), process);
         let transport = SimTransport {
             environment: Arc::downgrade(environment),
@@ -52,17 +45,13 @@ impl Host {
         };
         let clock = Arc::downgrade(environment);
         // The history has the nodes of one cluster. Of a lost one, it has only the answers.
-        let audit = (self.membership() != Membership::Lost)
-            .then(|| HistoryRecorder::new(environment, self.machine, process));
+        let audit =
+            (self.membership() != Membership::Lost).then(|| HistoryRecorder::new(environment, self.machine, process));
         let setup = Setup {
             data_dir,
             transport: Arc::new(transport),
             times: Times::default(),
-            clock: Arc::new(move || {
-                clock
-                    .upgrade()
-                    .map_or(Duration::ZERO, |clock| clock.unix_time())
-            }),
+            clock: Arc::new(move || clock.upgrade().map_or(Duration::ZERO, |clock| clock.unix_time())),
             snapshots: Snapshots {
                 every: environment.plan.snapshot_every,
                 keep: environment.plan.snapshot_keep,
@@ -71,9 +60,7 @@ impl Host {
             audit: audit.map(|audit| -> Arc<dyn AuditSink> { audit }),
             address: self.address(),
         };
-        let cluster = Cluster::start(setup)
-            .await
-            .map_err(|error| (error.exit.code(), error.what))?;
+        let cluster = Cluster::start(setup).await.map_err(|error| (error.exit.code(), error.what))?;
         runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
         Ok(Running {
             process: Arc::clone(process),
@@ -86,12 +73,7 @@ impl Host {
 
 /// Does what `quorate node` does from when the node is a member of a cluster until it drains.
 pub(super) async fn sign(running: Running, keyring: Arc<Keyring>) {
-    let Running {
-        cluster,
-        drain,
-        signer,
-        ..
-    } = running;
+    let Running { cluster, drain, signer, .. } = running;
     let times = Times::default();
     let able = watch_capabilities(
         cluster.clone(),
@@ -113,15 +95,7 @@ pub(super) async fn sign(running: Running, keyring: Arc<Keyring>) {
     let (api, metrics) = (SignerApi::default(), Arc::new(Metrics::default()));
     let counted = Arc::clone(&metrics);
     let head = ChainHead::default();
-    let path = SignPath::new(
-        cluster,
-        replica,
-        keyring,
-        &times,
-        &api.limits,
-        counted,
-        head,
-    );
+    let path = SignPath::new(cluster, replica, keyring, &times, &api.limits, counted, head);
     let mut in_progress = path.admission().in_progress();
     signer.set(SignerService::new(path, api, metrics)).ok();
     drain.set_in_progress(true);
@@ -133,10 +107,7 @@ pub(super) async fn sign(running: Running, keyring: Arc<Keyring>) {
 
 /// Looks for another signer, as `quorate node` does with an octez-node.
 pub(super) async fn watch(cluster: Cluster, mempool: SimMempool) {
-    let times = Times {
-        witness_interval: mempool::INTERVAL,
-        ..Times::default()
-    };
+    let times = Times { witness_interval: mempool::INTERVAL, ..Times::default() };
     let cards = Witness::default().read_cards(cluster.clone(), times.clone());
     tokio::join!(cards, Witness::default().watch(cluster, mempool, times));
 }

@@ -168,19 +168,14 @@ impl Operator {
                 continue;
             };
             let text = format!("{leave:?}");
-            let command = OperatorCommand::ChangeNodes {
-                join: new.iter().map(member).collect(),
-                leave,
-            };
+            let command = OperatorCommand::ChangeNodes { join: new.iter().map(member).collect(), leave };
             self.sender.remember(&command);
             let machine = self.sender.any_machine();
             match self.sender.propose(machine, &command).await {
                 Reply::Committed(_) => return true,
                 // Nodes publish their view with each heartbeat, so the operator may not see yet that
                 // its last nodes are still joining.
-                Reply::Refused(Refusal::ClusterSize { joining, .. })
-                    if old.is_empty() && !joining.is_empty() =>
-                {
+                Reply::Refused(Refusal::ClusterSize { joining, .. }) if old.is_empty() && !joining.is_empty() => {
                     self.sender.count("operator: added nodes too early");
                     return false;
                 }
@@ -214,10 +209,7 @@ impl Operator {
         let (Some(removed), Some(id)) = (removed, world.node_of(machine)) else {
             return;
         };
-        let command = OperatorCommand::ChangeNodes {
-            join: vec![member(removed)],
-            leave: BTreeSet::from([id]),
-        };
+        let command = OperatorCommand::ChangeNodes { join: vec![member(removed)], leave: BTreeSet::from([id]) };
         if let Reply::Refused(_) = self.sender.propose(machine, &command).await {
             self.sender.count("operator: removed node refused");
         }
@@ -241,10 +233,8 @@ impl Operator {
         start_fault(&world, "isolated node", &[*isolated], "messages are lost");
         new.start();
         old.set_membership(Membership::Leaving);
-        let command = OperatorCommand::ChangeNodes {
-            join: vec![member(&new)],
-            leave: id_of(&world, &old).into_iter().collect(),
-        };
+        let command =
+            OperatorCommand::ChangeNodes { join: vec![member(&new)], leave: id_of(&world, &old).into_iter().collect() };
         self.sender.propose(leader, &command).await;
         let votes = || {
             let running = world.host(leader)?.running()?;
@@ -279,9 +269,8 @@ impl Operator {
         let machines: Vec<Machine> = removed.iter().map(|host| host.machine).collect();
         let fault = start_fault(&world, "removed node returns", &machines, "exit code 66");
         if self.sender.dice.chance(600) {
-            for (old, member) in machines
-                .iter()
-                .flat_map(|old| world.machines().into_iter().map(|member| (*old, member)))
+            for (old, member) in
+                machines.iter().flat_map(|old| world.machines().into_iter().map(|member| (*old, member)))
             {
                 world.network.cut(old, member);
                 world.network.cut(member, old);
@@ -398,8 +387,7 @@ fn voters(world: &World) -> Option<Vec<Machine>> {
         });
         Some(nodes.next().is_none() && now.voters == view.voters)
     };
-    let is_complete = voters.len() == view.voters.len()
-        && voters.iter().all(|host| is_settled(host) == Some(true));
+    let is_complete = voters.len() == view.voters.len() && voters.iter().all(|host| is_settled(host) == Some(true));
     is_complete.then(|| voters.iter().map(|host| host.machine).collect())
 }
 

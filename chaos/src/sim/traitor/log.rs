@@ -35,26 +35,17 @@ impl Forger {
         actions: Vec<Action>,
         rewrites: bool,
     ) -> bool {
-        let applied = theirs
-            .cluster
-            .replica()
-            .and_then(|replica| replica.state().applied());
+        let applied = theirs.cluster.replica().and_then(|replica| replica.state().applied());
         let earlier = self.before.get(&victim).copied().filter(|_| rewrites);
         let (Some(before), Some(to)) = (earlier.or(applied), world.host(victim)) else {
             return false;
         };
         self.before.insert(victim, before);
-        self.term = self
-            .term
-            .max(theirs.cluster.view().borrow().term)
-            .saturating_add(1);
+        self.term = self.term.max(theirs.cluster.view().borrow().term).saturating_add(1);
         let at_s = world.unix_time().as_secs();
         let entries = actions.into_iter().zip(before.index.saturating_add(1)..);
         let entries = entries.map(|(action, index)| {
-            let id = LogId {
-                leader_id: self.term.into(),
-                index,
-            };
+            let id = LogId { leader_id: self.term.into(), index };
             Entry::new(id, EntryPayload::Normal(Proposal { at_s, action }))
         });
         let entries: Vec<_> = entries.collect();
@@ -68,10 +59,7 @@ impl Forger {
             return false;
         };
         let boot = running.cluster.data_dir().boot();
-        let request = PeerRequest {
-            kind: RequestKind::Raft,
-            message: PeerMessage { boot, body },
-        };
+        let request = PeerRequest { kind: RequestKind::Raft, message: PeerMessage { boot, body } };
         let transport = SimTransport {
             environment: Arc::downgrade(&world.environment),
             machine: host.machine,
@@ -80,19 +68,8 @@ impl Forger {
             process: Arc::clone(&running.process),
         };
         let member = to.member().member();
-        let answer = on(running, async move {
-            transport
-                .call(victim.0, &member, request, PATIENCE)
-                .await
-                .ok()
-        });
-        let answer = answer
-            .await
-            .flatten()
-            .map(|answer| codec::decode_form(&answer.body));
-        matches!(
-            answer,
-            Some(Ok(Response::Append(AppendEntriesResponse::Success)))
-        )
+        let answer = on(running, async move { transport.call(victim.0, &member, request, PATIENCE).await.ok() });
+        let answer = answer.await.flatten().map(|answer| codec::decode_form(&answer.body));
+        matches!(answer, Some(Ok(Response::Append(AppendEntriesResponse::Success))))
     }
 }

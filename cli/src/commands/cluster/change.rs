@@ -46,12 +46,7 @@ pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<Strin
 }
 
 /// Adds and removes nodes, and shows the progress until the change is complete.
-pub(super) fn run(
-    file: &Path,
-    join: Vec<MemberSpec>,
-    leave: &[String],
-    yes: bool,
-) -> Result<(), ExitError> {
+pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: bool) -> Result<(), ExitError> {
     let config = Config::load(file)?;
     with_node(file, async |node| {
         let status = node.status().await?;
@@ -64,10 +59,8 @@ pub(super) fn run(
                 output::confirm(&question, yes)?;
             }
         }
-        let command = OperatorCommand::ChangeNodes {
-            join: join.iter().map(MemberSpec::member).collect(),
-            leave: leave.clone(),
-        };
+        let command =
+            OperatorCommand::ChangeNodes { join: join.iter().map(MemberSpec::member).collect(), leave: leave.clone() };
         node.propose(command).await?;
         let status = Progress::new(&join, &leave, &status).watch(&node).await?;
         conclude(&node, &config, status).await
@@ -76,9 +69,7 @@ pub(super) fn run(
 
 /// Prints what is still to do after a change. `status` is the last one.
 async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<(), ExitError> {
-    load_balancers::lines(config, &status.hosts())
-        .iter()
-        .for_each(|line| output::line(line));
+    load_balancers::lines(config, &status.hosts()).iter().for_each(|line| output::line(line));
     let own = status.nodes.iter().find(|node| status.me == Some(node.id));
     if own.is_none_or(|own| !own.votes) {
         output::line("this node was removed and has stopped");
@@ -95,10 +86,7 @@ fn responds(status: &Status, node: &NodeReport) -> bool {
 
 /// Checks that every voter that stays responds. With one missing, the cluster could lose its
 /// majority in the middle of the change.
-pub(in crate::commands) fn check_responding(
-    status: &Status,
-    leave: &BTreeSet<u64>,
-) -> Result<(), ExitError> {
+pub(in crate::commands) fn check_responding(status: &Status, leave: &BTreeSet<u64>) -> Result<(), ExitError> {
     let voters: Vec<_> = status.nodes.iter().filter(|node| node.votes).collect();
     let missing = voters.iter().filter(|node| !responds(status, node));
     let missing: Vec<_> = missing.collect();
@@ -109,8 +97,7 @@ pub(in crate::commands) fn check_responding(
              if they are lost permanently, see `quorate cluster recover --help`"
         )));
     }
-    let staying =
-        |node: &&&&NodeReport| node.status == NodeStatus::Voter && !leave.contains(&node.id);
+    let staying = |node: &&&&NodeReport| node.status == NodeStatus::Voter && !leave.contains(&node.id);
     match missing.iter().find(staying) {
         None => Ok(()),
         Some(node) => Err(ExitError::failed(format!(
@@ -190,9 +177,7 @@ impl Progress {
     /// Returns the new nodes that the node knows already.
     fn joining<'a>(&self, status: &'a Status) -> Vec<&'a NodeReport> {
         let nodes = status.nodes.iter();
-        nodes
-            .filter(|node| self.join.contains(&node.fingerprint))
-            .collect()
+        nodes.filter(|node| self.join.contains(&node.fingerprint)).collect()
     }
 
     fn is_complete(&self, status: &Status) -> bool {
@@ -245,10 +230,8 @@ impl Progress {
             );
         }
         let can_sign = |node: &NodeReport, key| node.can_sign.get(key) == Some(&true);
-        let (leaving, staying): (Vec<_>, Vec<_>) = status
-            .nodes
-            .iter()
-            .partition(|node| node.status == NodeStatus::Leaving);
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            status.nodes.iter().partition(|node| node.status == NodeStatus::Leaving);
         for node in leaving {
             let mut keys = node.can_sign.keys().filter(|key| can_sign(node, key));
             if let Some(key) = keys.find(|key| !staying.iter().any(|node| can_sign(node, key))) {

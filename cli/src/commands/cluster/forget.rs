@@ -15,17 +15,14 @@ use crate::commands::{output, with_node};
 pub(super) fn run(file: &Path, address: &str, yes: bool) -> Result<(), ExitError> {
     with_node(file, async |node| {
         let old_nodes = node.status().await?.old_nodes;
-        let (gone, others): (Vec<_>, Vec<_>) = old_nodes
-            .into_iter()
-            .partition(|node| node.address == address);
+        let (gone, others): (Vec<_>, Vec<_>) = old_nodes.into_iter().partition(|node| node.address == address);
         if gone.is_empty() {
             let others: Vec<_> = others.into_iter().map(|node| node.address).collect();
             let what = match others.is_empty() {
                 true => "no node of a lost cluster is missing".to_owned(),
-                false => format!(
-                    "no node of a lost cluster was at {address}; these are missing: {}",
-                    others.join(", ")
-                ),
+                false => {
+                    format!("no node of a lost cluster was at {address}; these are missing: {}", others.join(", "))
+                }
             };
             return Err(ExitError::failed(what));
         }
@@ -48,10 +45,7 @@ pub(super) fn run(file: &Path, address: &str, yes: bool) -> Result<(), ExitError
 }
 
 fn never_returns(node: OldNode) -> Result<OperatorCommand, ExitError> {
-    let member = Member {
-        address: node.address,
-        fingerprint: node.fingerprint,
-    };
+    let member = Member { address: node.address, fingerprint: node.fingerprint };
     let stopped = true;
     let nodes = BTreeMap::from([(node.id, LostNode { member, stopped })]);
     let orders = Orders::new();

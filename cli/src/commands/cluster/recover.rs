@@ -3,9 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
-use node::admin::{
-    AdminClient, EXPORT_FORMAT, Status, WatermarkExport, check_no_token_has, duration,
-};
+use node::admin::{AdminClient, EXPORT_FORMAT, Status, WatermarkExport, check_no_token_has, duration};
 use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
@@ -67,11 +65,7 @@ impl Args {
             "the newest backup is {} old; keys that were disabled since then are enabled again",
             duration(system_clock()().as_secs().saturating_sub(old.at_s))
         ));
-        let nodes: Vec<String> = old
-            .voters
-            .iter()
-            .map(|(id, node)| name(*id, node))
-            .collect();
+        let nodes: Vec<String> = old.voters.iter().map(|(id, node)| name(*id, node)).collect();
         let question = format!(
             "If a node of the old cluster ({}) is running, it signs too, and you get slashed. Are all of \
              them switched off?",
@@ -81,13 +75,9 @@ impl Args {
         // Again, because the old nodes may have signed until now.
         let (first, reports) = (self.first_levels().await?, node.keys().await?);
         let enrollments = old.enrollments(first.clone())?;
-        for key in enrollments
-            .iter()
-            .filter(|it| it.policy.signatures == SignatureMode::Deterministic)
-        {
+        for key in enrollments.iter().filter(|it| it.policy.signatures == SignatureMode::Deterministic) {
             let hash = key.public_key.hash();
-            check_no_token_has(hash, &node.key_status(&[hash]).await?)
-                .map_err(ExitError::failed)?;
+            check_no_token_has(hash, &node.key_status(&[hash]).await?).map_err(ExitError::failed)?;
         }
         let mut signed = Vec::new();
         for hash in old.keys.keys().copied() {
@@ -188,18 +178,13 @@ pub(in crate::commands) fn check_new(status: &Status, old: &OldCluster) -> Resul
              this cluster: they do not know what that one has signed. Then start that one, or give its backup to a new cluster",
         )),
         Some(_) => Ok(()),
-        None => Err(ExitError::failed(
-            "create a new cluster first, with `quorate cluster bootstrap`",
-        )),
+        None => Err(ExitError::failed("create a new cluster first, with `quorate cluster bootstrap`")),
     }
 }
 
 /// Checks that no majority of the disks survived, and that no node at an old address has the keys. The node with this
 /// status and its new cluster do not count.
-pub(in crate::commands) async fn check_off(
-    old: &OldCluster,
-    status: &Status,
-) -> Result<(), ExitError> {
+pub(in crate::commands) async fn check_off(old: &OldCluster, status: &Status) -> Result<(), ExitError> {
     let (disks, all) = (old.disks.len(), old.voters.len());
     if disks.saturating_mul(2) > all {
         return Err(ExitError::failed(format!(
@@ -216,23 +201,19 @@ pub(in crate::commands) async fn check_off(
         let card = card.unwrap_or_default();
         // A node that is about to leave the old cluster asks too.
         let new = status.cluster_id.as_ref().filter(|id| **id != old.id);
-        let is_ours = status.member.ends_with(&key.to_string())
-            || new.is_some() && card.cluster.map(hex::encode).as_ref() == new;
+        let is_ours =
+            status.member.ends_with(&key.to_string()) || new.is_some() && card.cluster.map(hex::encode).as_ref() == new;
         if is_ours || !card.stopped.is_empty() {
             continue;
         }
         let mut claims = card.claims.iter();
         let claim = claims.find(|claim| claim.enabled && old.keys.contains_key(&claim.key));
         let (what, foreign) = match claim {
-            _ if old.voters.values().any(|voter| voter.fingerprint == key) => (
-                format!("{} of the old cluster is running", name(id, node)),
-                "",
-            ),
+            _ if old.voters.values().any(|voter| voter.fingerprint == key) => {
+                (format!("{} of the old cluster is running", name(id, node)), "")
+            }
             Some(claim) => (
-                format!(
-                    "the node at {} is in another cluster that has {}",
-                    node.address, claim.key
-                ),
+                format!("the node at {} is in another cluster that has {}", node.address, claim.key),
                 ". If that address is no longer yours, block it",
             ),
             None => continue,

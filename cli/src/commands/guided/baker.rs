@@ -23,13 +23,9 @@ pub(super) struct Baker {
 pub(super) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>, ExitError> {
     if let Some(given) = given {
         let found = OctezNode::find(given).await;
-        return found
-            .map(Some)
-            .map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
+        return found.map(Some).map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
     }
-    let others = Wallet::all()
-        .into_iter()
-        .filter_map(|wallet| wallet.endpoint());
+    let others = Wallet::all().into_iter().filter_map(|wallet| wallet.endpoint());
     for address in ["127.0.0.1".to_owned()].into_iter().chain(others) {
         if let Ok(node) = OctezNode::find(&address).await
             && node.head().await.is_ok()
@@ -54,13 +50,7 @@ pub(super) async fn chain(known: Option<OctezNode>) -> Result<OctezNode, ExitErr
         return show(node).await;
     }
     let check = async |text: &str| show(OctezNode::find(text).await?).await;
-    talk::ask(
-        "Address of your octez-node",
-        None,
-        "--octez-node ADDRESS",
-        check,
-    )
-    .await
+    talk::ask("Address of your octez-node", None, "--octez-node ADDRESS", check).await
 }
 
 impl Baker {
@@ -71,38 +61,22 @@ impl Baker {
         default: Option<PublicKeyHash>,
     ) -> Result<Self, ExitError> {
         let check = async |text: &str| {
-            let unknown =
-                || ExitError::failed("There is no baker with this address. Copy it again.");
+            let unknown = || ExitError::failed("There is no baker with this address. Copy it again.");
             let address = text.parse().map_err(|_wrong| unknown())?;
-            let keys = chain
-                .keys_of(address)
-                .await
-                .map_err(|error| match error.what {
-                    // That is how an octez-node says it.
-                    what if what.contains(": 500 ") || what.contains(": 404 ") => unknown(),
-                    what => ExitError::failed(what),
-                })?;
+            let keys = chain.keys_of(address).await.map_err(|error| match error.what {
+                // That is how an octez-node says it.
+                what if what.contains(": 500 ") || what.contains(": 404 ") => unknown(),
+                what => ExitError::failed(what),
+            })?;
             keys.iter().for_each(|key| remark(&describe(key)));
-            (!keys.is_empty())
-                .then_some(Self {
-                    address,
-                    keys,
-                    authorized: Vec::new(),
-                })
-                .ok_or_else(unknown)
+            (!keys.is_empty()).then_some(Self { address, keys, authorized: Vec::new() }).ok_or_else(unknown)
         };
         if let Some(address) = known {
             note(&format!("Your baker is {address}."));
             return check(&address.to_string()).await;
         }
         let default = default.or_else(|| Wallet::all().iter().find_map(Wallet::baker));
-        talk::ask(
-            "Address of your baker (tz...)",
-            default.map(|key| key.to_string()),
-            "--baker tz...",
-            check,
-        )
-        .await
+        talk::ask("Address of your baker (tz...)", default.map(|key| key.to_string()), "--baker tz...", check).await
     }
 
     pub(super) fn hashes(&self) -> Vec<PublicKeyHash> {
@@ -111,10 +85,7 @@ impl Baker {
 }
 
 fn describe(key: &BakerKey) -> String {
-    let it = key.pending.map_or_else(
-        || "It".to_owned(),
-        |cycle| format!("From cycle {cycle} on, it"),
-    );
+    let it = key.pending.map_or_else(|| "It".to_owned(), |cycle| format!("From cycle {cycle} on, it"));
     match key.role {
         KeyRole::Baker => format!("{it} signs with this key itself."),
         KeyRole::Consensus => format!("{it} signs with the consensus key {}.", key.hash),
@@ -132,11 +103,8 @@ pub(super) async fn other_signer(
     let (_, head) = chain.head().await?;
     let attested = chain.last_attested(keys).await.or_else(|error| {
         remark(&format!("The chain cannot show another signer: {error}"));
-        let next =
-            "the key is not enrolled. Use another --octez-node, or a terminal without --yes.";
-        (!yes)
-            .then_some(None)
-            .ok_or_else(|| ExitError::failed(next))
+        let next = "the key is not enrolled. Use another --octez-node, or a terminal without --yes.";
+        (!yes).then_some(None).ok_or_else(|| ExitError::failed(next))
     });
     Ok(attested?.map(|level| {
         let levels = head.get().saturating_sub(level.get()).saturating_sub(1);

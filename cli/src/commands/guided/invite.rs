@@ -57,32 +57,19 @@ impl Invite {
             show_summary(machine).await?;
         }
         let addresses = done.guests.iter().map(|guest| &guest.member.address);
-        let new = and(addresses
-            .filter(|new| before.iter().all(|old| old.address != **new))
-            .map(|new| short(new)));
+        let new = and(addresses.filter(|new| before.iter().all(|old| old.address != **new)).map(|new| short(new)));
         if !new.is_empty() {
             show_update(machine, &new)?;
         }
-        failures
-            .is_empty()
-            .then_some(())
-            .ok_or_else(|| ExitError::failed(failures.join("\n")))
+        failures.is_empty().then_some(()).ok_or_else(|| ExitError::failed(failures.join("\n")))
     }
 
     /// Returns the invitation when its guests are members. With `--yes`, it does not wait for guests, and returns none.
-    pub(super) async fn invite(
-        &self,
-        machine: &Machine,
-        command: &str,
-    ) -> Result<Option<Invitation>, ExitError> {
+    pub(super) async fn invite(&self, machine: &Machine, command: &str) -> Result<Option<Invitation>, ExitError> {
         let (node, status) = (machine.node()?, machine.status().await?);
         let invitation = self.open(machine, &status).await?;
         if !invitation.is_used() {
-            let line = format!(
-                "quorate join {} {}",
-                short(&machine.config()?.peers_address),
-                invitation.code
-            );
+            let line = format!("quorate join {} {}", short(&machine.config()?.peers_address), invitation.code);
             note(&introduction(&status, &invitation.replaces));
             if self.yes {
                 output::line(&line);
@@ -92,9 +79,7 @@ impl Invite {
             note(&format!("    {line}\n"));
             note(&match invitation.replaces.len() {
                 1 => "Waiting for it.\n".to_owned(),
-                _ => format!(
-                    "Waiting for them. You may press Ctrl-C: `quorate {command}` continues here.\n"
-                ),
+                _ => format!("Waiting for them. You may press Ctrl-C: `quorate {command}` continues here.\n"),
             });
             let all_here = wait_for_guests(&node, &invitation.code).await?;
             confirm(machine, &status, all_here, command).await?;
@@ -113,10 +98,7 @@ impl Invite {
         let node = machine.node()?;
         let seen = node.invitation().await?;
         let open = seen.clone().filter(|seen| seen.finished.is_none());
-        if let Some(used) = open
-            .as_ref()
-            .filter(|open| open.is_used() && self.nodes.is_empty())
-        {
+        if let Some(used) = open.as_ref().filter(|open| open.is_used() && self.nodes.is_empty()) {
             return Ok(used.clone());
         }
         let replaces = self.replaces(status, open.as_ref())?;
@@ -124,9 +106,7 @@ impl Invite {
             return Err(talk::missing("--yes"));
         }
         let confirmed = Some(keys::enabled(machine).await?.0).filter(|_| self.yes);
-        if let Some(same) =
-            open.filter(|open| open.replaces == replaces && open.confirmed == confirmed)
-        {
+        if let Some(same) = open.filter(|open| open.replaces == replaces && open.confirmed == confirmed) {
             return Ok(same);
         }
         let valid_s = if self.yes { VALID_CONFIRMED_S } else { VALID_S };
@@ -142,43 +122,23 @@ impl Invite {
         Ok(new)
     }
 
-    fn replaces(
-        &self,
-        status: &Status,
-        open: Option<&Invitation>,
-    ) -> Result<BTreeSet<u64>, ExitError> {
+    fn replaces(&self, status: &Status, open: Option<&Invitation>) -> Result<BTreeSet<u64>, ExitError> {
         let members = || status.nodes.iter().filter(|node| node.status.stays());
         let is_member = |id: &u64| members().any(|node| node.id == *id);
-        let mut ids: BTreeSet<_> = self
-            .nodes
-            .iter()
-            .map(|text| status.find(text))
-            .collect::<Result<_, _>>()?;
+        let mut ids: BTreeSet<_> = self.nodes.iter().map(|text| status.find(text)).collect::<Result<_, _>>()?;
         if ids.is_empty() {
-            ids.extend(
-                members()
-                    .filter(|node| node.role == "unknown")
-                    .map(|node| node.id),
-            );
+            ids.extend(members().filter(|node| node.role == "unknown").map(|node| node.id));
         }
         if ids.is_empty() {
-            ids.extend(
-                open.iter()
-                    .flat_map(|open| open.replaces.clone())
-                    .filter(is_member),
-            );
+            ids.extend(open.iter().flat_map(|open| open.replaces.clone()).filter(is_member));
         }
         let what = match status.me {
             None => "this node is in no cluster yet. On the first machine, run: quorate setup",
             Some(_) if status.may_fail.is_none() => {
                 "most nodes do not answer, so none can be added. Start them.\nIf they are lost for good, run: quorate setup"
             }
-            Some(me) if ids.contains(&me) => {
-                "a node cannot invite its own replacement. Run this on another one."
-            }
-            Some(_) if !ids.iter().all(is_member) => {
-                "this is no node of the cluster; see `quorate cluster status`"
-            }
+            Some(me) if ids.contains(&me) => "a node cannot invite its own replacement. Run this on another one.",
+            Some(_) if !ids.iter().all(is_member) => "this is no node of the cluster; see `quorate cluster status`",
             Some(_) if ids.is_empty() && members().count() > 1 => {
                 "all nodes answer. To replace one anyway, run: quorate invite NAME"
             }
@@ -189,14 +149,11 @@ impl Invite {
 }
 
 fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
-    let old: Vec<_> = status
-        .nodes
-        .iter()
-        .filter(|node| replaces.contains(&node.id))
-        .collect();
+    let old: Vec<_> = status.nodes.iter().filter(|node| replaces.contains(&node.id)).collect();
     let names = and(old.iter().map(|node| node.describe()));
     match old.as_slice() {
-        [] => "\nTwo more machines keep you baking if this one fails. Install Quorate on both,\nand run this there:\n".to_owned(),
+        [] => "\nTwo more machines keep you baking if this one fails. Install Quorate on both,\nand run this there:\n"
+            .to_owned(),
         [one] if one.role == "unknown" => format!(
             "{names} does not answer. A new machine can replace it, or\nthe same one with a new disk. Install Quorate there, and run:\n"
         ),
@@ -205,10 +162,7 @@ fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
 }
 
 /// Waits until the node has added its confirmed guests, and sent their keys.
-pub(super) async fn wait_until_added(
-    machine: &Machine,
-    code: &Code,
-) -> Result<Invitation, ExitError> {
+pub(super) async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, ExitError> {
     let node = machine.node()?;
     let start = Instant::now();
     while start.elapsed() < ADDING {
@@ -226,24 +180,15 @@ pub(super) async fn wait_until_added(
 }
 
 async fn current(node: &AdminClient, code: &Code) -> Result<Invitation, ExitError> {
-    let invitation = node
-        .invitation()
-        .await?
-        .filter(|invitation| invitation.code == *code);
-    invitation.ok_or_else(|| {
-        ExitError::failed("this line is not valid any more. Run the same command again.")
-    })
+    let invitation = node.invitation().await?.filter(|invitation| invitation.code == *code);
+    invitation.ok_or_else(|| ExitError::failed("this line is not valid any more. Run the same command again."))
 }
 
 async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, ExitError> {
     let mut shown = Vec::new();
     loop {
         let invitation = current(node, code).await?;
-        for guest in invitation
-            .guests
-            .iter()
-            .filter(|guest| !shown.contains(*guest))
-        {
+        for guest in invitation.guests.iter().filter(|guest| !shown.contains(*guest)) {
             talk::remark(&format!("{} is here", guest.describe()));
         }
         if invitation.missing() == 0 {
@@ -254,19 +199,10 @@ async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, 
     }
 }
 
-async fn confirm(
-    machine: &Machine,
-    status: &Status,
-    seen: Invitation,
-    command: &str,
-) -> Result<(), ExitError> {
+async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: &str) -> Result<(), ExitError> {
     let (keys, _) = keys::enabled(machine).await?;
     let secret = number(keys.len().max(1), "your secret key", "your secret keys");
-    let old = and(status
-        .nodes
-        .iter()
-        .filter(|node| seen.replaces.contains(&node.id))
-        .map(|node| &node.name));
+    let old = and(status.nodes.iter().filter(|node| seen.replaces.contains(&node.id)).map(|node| &node.name));
     let question = match seen.replaces.len() {
         0 => format!("\nAre both machines yours? They get {secret}."),
         1 => format!("\nIt gets {secret}, and replaces {old} for good. Is it yours?"),
@@ -279,40 +215,23 @@ async fn confirm(
         )));
     }
     check_responding(&machine.status().await?, &seen.replaces)?;
-    let confirmed = Invitation {
-        confirmed: Some(keys),
-        ..seen.clone()
-    };
-    machine
-        .node()?
-        .replace_invitation(Some(&seen), Some(&confirmed))
-        .await
+    let confirmed = Invitation { confirmed: Some(keys), ..seen.clone() };
+    machine.node()?.replace_invitation(Some(&seen), Some(&confirmed)).await
 }
 
 /// Says how many nodes may fail, once they have told each other about their new keys.
 pub(in crate::commands) async fn show_summary(machine: &Machine) -> Result<(), ExitError> {
-    let is_best =
-        |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
-    note(
-        &machine
-            .status_when(Duration::from_secs(10), is_best)
-            .await?
-            .summary(),
-    );
+    let is_best = |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
+    note(&machine.status_when(Duration::from_secs(10), is_best).await?.summary());
     Ok(())
 }
 
 /// Says how the load balancer learns new addresses.
 pub(super) fn show_update(machine: &Machine, addresses: &str) -> Result<(), ExitError> {
     let config = machine.config()?;
-    note(&format!(
-        "\nThe load balancer of your baker does not know {addresses}."
-    ));
+    note(&format!("\nThe load balancer of your baker does not know {addresses}."));
     note(&match config.signer.tls {
-        None => format!(
-            "On its machine, run:\n\n    {}",
-            load_balancers::update(&config).join("\n    ")
-        ),
+        None => format!("On its machine, run:\n\n    {}", load_balancers::update(&config).join("\n    ")),
         Some(_) => "Change its configuration.".to_owned(),
     });
     Ok(())

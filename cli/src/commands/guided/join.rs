@@ -50,11 +50,7 @@ struct Way {
 
 impl Join {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let code = self
-            .code
-            .concat()
-            .parse()
-            .map_err(|error| ExitError::new(Exit::Config, error))?;
+        let code = self.code.concat().parse().map_err(|error| ExitError::new(Exit::Config, error))?;
         let (host, address) = self.addresses().await?;
         let mut status = machine.status().await.ok();
         let is_member = match &status {
@@ -66,11 +62,7 @@ impl Join {
                 status = None;
             }
             let config = machine.config()?;
-            (
-                config.peers_address,
-                config.peers_listen,
-                self.place.name.clone().or(config.name),
-            )
+            (config.peers_address, config.peers_listen, self.place.name.clone().or(config.name))
         } else {
             place::check_address(address)?;
             let listen = SocketAddr::new(address, PEERS_PORT);
@@ -79,37 +71,20 @@ impl Join {
         let way = Way { host, own, code };
         // The other node connects back. If this port is in use, the node of this machine answers.
         let listener = TcpListener::bind(listen);
-        let welcome = way
-            .visit(Visit::Ask {
-                address: way.own.clone(),
-                name: wish,
-            })
-            .await;
+        let welcome = way.visit(Visit::Ask { address: way.own.clone(), name: wish }).await;
         drop(listener);
         if let Some(status) = &status
             && is_member
             && welcome.is_err()
         {
-            note(&format!(
-                "This machine is {} already. Nothing was changed.",
-                status.own_name()
-            ));
+            note(&format!("This machine is {} already. Nothing was changed.", status.own_name()));
             return Ok(());
         }
         let welcome = welcome?;
         check_fits(&welcome, system_clock()().as_secs())?;
-        let member = status
-            .and_then(|status| status.member.parse::<MemberSpec>().ok())
-            .map(|own| own.member());
-        if let Some(own) = welcome
-            .guests
-            .iter()
-            .find(|guest| Some(&guest.member) == member.as_ref())
-        {
-            note(&format!(
-                "This machine is {} already. Nothing was changed.",
-                own.name
-            ));
+        let member = status.and_then(|status| status.member.parse::<MemberSpec>().ok()).map(|own| own.member());
+        if let Some(own) = welcome.guests.iter().find(|guest| Some(&guest.member) == member.as_ref()) {
+            note(&format!("This machine is {} already. Nothing was changed.", own.name));
             return show_next(machine, &welcome).await;
         }
         self.create(machine, &way, &welcome, address).await?;
@@ -123,10 +98,7 @@ impl Join {
             Err(_) if is_host_and_port(&self.host) => self.host.clone(),
             Err(_) => format!("{}:{PEERS_PORT}", self.host),
         };
-        let own = lookup_host(host.clone())
-            .await
-            .ok()
-            .and_then(|mut all| all.find_map(place::address_towards));
+        let own = lookup_host(host.clone()).await.ok().and_then(|mut all| all.find_map(place::address_towards));
         let own = own.ok_or_else(|| {
             ExitError::failed(format!(
                 "this machine finds no way to {}. Copy the line again, and check the network.",
@@ -136,22 +108,10 @@ impl Join {
         Ok((host, self.place.address.unwrap_or(own)))
     }
 
-    async fn create(
-        &self,
-        machine: &Machine,
-        way: &Way,
-        welcome: &Welcome,
-        address: IpAddr,
-    ) -> Result<(), ExitError> {
+    async fn create(&self, machine: &Machine, way: &Way, welcome: &Welcome, address: IpAddr) -> Result<(), ExitError> {
         if !machine.file.exists() {
             let chain = octez_node(welcome, &way.host).await;
-            settings::write(
-                machine,
-                &welcome.name,
-                address,
-                chain.as_ref(),
-                welcome.baker,
-            )?;
+            settings::write(machine, &welcome.name, address, chain.as_ref(), welcome.baker)?;
             settings::add_times(machine, &welcome.times)?;
         }
         old_node::give_up(machine, welcome, self.yes).await?;
@@ -170,10 +130,7 @@ impl Join {
             ));
         }
         if welcome.has_hsm && !talk::is_script() {
-            note(&format!(
-                "{} signs with an HSM. Its PIN stays there.",
-                welcome.host
-            ));
+            note(&format!("{} signs with an HSM. Its PIN stays there.", welcome.host));
             if !secrets::connect_hsm(machine).await? {
                 note("This machine votes, but cannot sign with the keys in that HSM.");
             }
@@ -185,49 +142,23 @@ impl Join {
 impl Way {
     /// Takes a place for the node that runs now.
     async fn arrive(&self, machine: &Machine, name: String) -> Result<(), ExitError> {
-        let own: MemberSpec = machine
-            .node()?
-            .status()
-            .await?
-            .member
-            .parse()
-            .map_err(ExitError::failed)?;
-        let guest = Guest {
-            name,
-            member: own.member(),
-        };
+        let own: MemberSpec = machine.node()?.status().await?.member.parse().map_err(ExitError::failed)?;
+        let guest = Guest { name, member: own.member() };
         let welcome = self.visit(Visit::Arrive(guest.clone())).await?;
-        note(&format!(
-            "This machine is {}, and {} knows it.",
-            guest.describe(),
-            welcome.host
-        ));
+        note(&format!("This machine is {}, and {} knows it.", guest.describe(), welcome.host));
         show_next(machine, &welcome).await
     }
 
     async fn visit(&self, visit: Visit) -> Result<Welcome, ExitError> {
-        let silent = |error: io::Error| {
-            ExitError::failed(firewall(
-                "this machine",
-                &self.own,
-                &self.host,
-                &error.to_string(),
-            ))
-        };
+        let silent =
+            |error: io::Error| ExitError::failed(firewall("this machine", &self.own, &self.host, &error.to_string()));
         let tcp = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.host)).await? };
-        let answer = timeout(
-            VISIT_TIMEOUT,
-            guests::visit(tcp.await.map_err(silent)?, &self.code, &visit),
-        )
-        .await;
+        let answer = timeout(VISIT_TIMEOUT, guests::visit(tcp.await.map_err(silent)?, &self.code, &visit)).await;
         let invalid = format!(
             "this code is not valid any more. On {}, run `quorate invite`,\nand use the new line.",
             short(&self.host)
         );
-        answer
-            .map_err(|elapsed| silent(elapsed.into()))?
-            .unwrap_or(Err(invalid))
-            .map_err(ExitError::failed)
+        answer.map_err(|elapsed| silent(elapsed.into()))?.unwrap_or(Err(invalid)).map_err(ExitError::failed)
     }
 }
 
@@ -253,59 +184,35 @@ async fn octez_node(welcome: &Welcome, host: &str) -> Option<OctezNode> {
         ));
     }
     let (setting, (host, _)) = (welcome.octez_node.as_ref()?, host.rsplit_once(':')?);
-    let Some(local) = ["//127.0.0.1", "//localhost", "//[::1]"]
-        .into_iter()
-        .find(|local| setting.contains(local))
+    let Some(local) = ["//127.0.0.1", "//localhost", "//[::1]"].into_iter().find(|local| setting.contains(local))
     else {
         return setting.parse().ok();
     };
-    for node in [
-        setting.parse(),
-        setting
-            .replace(local, &format!("//{host}"))
-            .parse::<OctezNode>(),
-    ]
-    .into_iter()
-    .flatten()
+    for node in
+        [setting.parse(), setting.replace(local, &format!("//{host}")).parse::<OctezNode>()].into_iter().flatten()
     {
         if node.head().await.is_ok() {
             return Some(node);
         }
     }
-    note(&format!(
-        "The octez-node of {} answers only there. This node signs without it.",
-        welcome.host
-    ));
+    note(&format!("The octez-node of {} answers only there. This node signs without it.", welcome.host));
     None
 }
 
 async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError> {
     match (welcome.missing, welcome.is_confirmed) {
-        (1.., _) if welcome.members.len() == 1 => {
-            note("Now run the same line on the third machine.")
-        }
+        (1.., _) if welcome.members.len() == 1 => note("Now run the same line on the third machine."),
         (1.., _) => note("Now run the same line on the next machine."),
         (0, false) => note(&format!("Now answer the question on {}.", welcome.host)),
         (0, true) => {
             // The script continues with a cluster that is ready. A key in an HSM may never come, and no share does.
-            let has_keys = |status: &Status| {
-                status
-                    .nodes
-                    .iter()
-                    .flat_map(|node| node.can_sign.values())
-                    .all(|can| *can)
-            };
+            let has_keys =
+                |status: &Status| status.nodes.iter().flat_map(|node| node.can_sign.values()).all(|can| *can);
             let is_ready = |status: &Status| {
-                let all_vote = status.me.is_some()
-                    && status
-                        .nodes
-                        .iter()
-                        .all(|node| node.votes && node.status.stays());
+                let all_vote = status.me.is_some() && status.nodes.iter().all(|node| node.votes && node.status.stays());
                 all_vote
                     && !status.settling
-                    && (welcome.has_hsm
-                        || welcome.has_shares
-                        || has_keys(status) && status.may_fail > Some(0))
+                    && (welcome.has_hsm || welcome.has_shares || has_keys(status) && status.may_fail > Some(0))
             };
             let status = machine.status_when(ADDING, is_ready).await?;
             if !is_ready(&status) {
@@ -327,22 +234,10 @@ mod tests {
 
     #[test]
     fn another_version_or_a_wrong_clock_is_refused() {
-        let mut welcome = Welcome {
-            host: "n1".to_owned(),
-            version: "9.0.0".to_owned(),
-            now_s: 100,
-            ..Welcome::default()
-        };
-        assert!(
-            check_fits(&welcome, 100)
-                .unwrap_err()
-                .what
-                .ends_with("Install 9.0.0, as on n1.")
-        );
+        let mut welcome =
+            Welcome { host: "n1".to_owned(), version: "9.0.0".to_owned(), now_s: 100, ..Welcome::default() };
+        assert!(check_fits(&welcome, 100).unwrap_err().what.ends_with("Install 9.0.0, as on n1."));
         welcome.version = env!("CARGO_PKG_VERSION").to_owned();
-        assert_eq!(
-            [89, 90, 110, 111].map(|now_s| check_fits(&welcome, now_s).is_ok()),
-            [false, true, true, false]
-        );
+        assert_eq!([89, 90, 110, 111].map(|now_s| check_fits(&welcome, now_s).is_ok()), [false, true, true, false]);
     }
 }

@@ -24,7 +24,8 @@ use crate::commands::machine::{Machine, run};
 use crate::commands::output::note;
 use crate::commands::wallets::Wallet;
 
-const IS_OFF: &str = "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";
+const IS_OFF: &str =
+    "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Add {
@@ -54,28 +55,21 @@ impl Add {
         let reports = machine.node()?.keys().await?;
         let status = machine.node()?.status().await?;
         if status.me.is_none() {
-            return Err(ExitError::failed(
-                "this node is in no cluster. `quorate check` says what to do.",
-            ));
+            return Err(ExitError::failed("this node is in no cluster. `quorate check` says what to do."));
         }
         if status.keys.is_empty() && !recover::exports(machine).is_empty() {
-            return Err(ExitError::failed(
-                "a recovery is not complete. To continue it, run: quorate setup",
-            ));
+            return Err(ExitError::failed("a recovery is not complete. To continue it, run: quorate setup"));
         }
         let chain = self.chain(machine).await?;
         let mut baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
-        baker
-            .keys
-            .retain(|key| reports.enrolled(key.hash).is_none());
+        baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
         self.check_rivals(machine, &baker.hashes()).await?;
         self.secrets.store(machine, &mut baker).await?;
         if baker.keys.is_empty() {
             note("There is no key to add. `quorate key list` shows the enrolled ones.");
             return send(machine, &[], self.yes).await;
         }
-        baker.authorized =
-            requests::authorized(machine, &chain, &baker, (&self.authorized_key, self.yes)).await?;
+        baker.authorized = requests::authorized(machine, &chain, &baker, (&self.authorized_key, self.yes)).await?;
         if !self.is_free(&chain, &baker).await? {
             self.wait_until_free("", &chain, &baker).await?;
         }
@@ -97,15 +91,9 @@ impl Add {
 
     /// Refuses if another cluster says that it has one of these keys. A stranger could say that too, so a person may
     /// overrule it.
-    pub(super) async fn check_rivals(
-        &self,
-        machine: &Machine,
-        keys: &[PublicKeyHash],
-    ) -> Result<(), ExitError> {
+    pub(super) async fn check_rivals(&self, machine: &Machine, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
         let mut rivals = machine.node()?.status().await?.rivals.into_iter();
-        let Some(rival) =
-            rivals.find(|it| keys.contains(&it.key) && !self.overruled.borrow().contains(it))
-        else {
+        let Some(rival) = rivals.find(|it| keys.contains(&it.key) && !self.overruled.borrow().contains(it)) else {
             return Ok(());
         };
         let refused = format!("no key was enrolled, because {rival}.");
@@ -120,11 +108,7 @@ impl Add {
     }
 
     /// Returns whether the chain and the operator both say that no other signer uses the keys.
-    pub(super) async fn is_free(
-        &self,
-        chain: &OctezNode,
-        baker: &Baker,
-    ) -> Result<bool, ExitError> {
+    pub(super) async fn is_free(&self, chain: &OctezNode, baker: &Baker) -> Result<bool, ExitError> {
         match other_signer(chain, &baker.hashes(), self.yes).await? {
             None => talk::agrees(IS_OFF, self.yes).await,
             Some(other) if self.yes || talk::is_script() => Err(not_enrolled(&other)),
@@ -138,20 +122,12 @@ impl Add {
         }
     }
 
-    pub(super) async fn wait_until_free(
-        &self,
-        ready: &str,
-        chain: &OctezNode,
-        baker: &Baker,
-    ) -> Result<(), ExitError> {
+    pub(super) async fn wait_until_free(&self, ready: &str, chain: &OctezNode, baker: &Baker) -> Result<(), ExitError> {
         note(&format!(
             "\n{ready}Now stop your baker, then the old signer for good:\n    systemctl disable --now octez-signer\n\
              Waiting until the chain shows no signature for a minute..."
         ));
-        while other_signer(chain, &baker.hashes(), self.yes)
-            .await?
-            .is_some()
-        {
+        while other_signer(chain, &baker.hashes(), self.yes).await?.is_some() {
             sleep(Duration::from_secs(2)).await;
         }
         talk::require(
@@ -163,12 +139,7 @@ impl Add {
     }
 
     /// Enrolls the keys with one first level. The active consensus key follows the companions, so it shows that they are there.
-    pub(super) async fn enroll(
-        &self,
-        machine: &Machine,
-        chain: &OctezNode,
-        baker: &Baker,
-    ) -> Result<(), ExitError> {
+    pub(super) async fn enroll(&self, machine: &Machine, chain: &OctezNode, baker: &Baker) -> Result<(), ExitError> {
         let reports = machine.node()?.keys().await?;
         // A question may have been open for long.
         if let Some(other) = other_signer(chain, &baker.hashes(), self.yes).await? {
@@ -187,16 +158,8 @@ impl Add {
                 KeyRole::Consensus => "--role consensus --operation failing_noop",
                 KeyRole::Companion => "--role companion",
             };
-            let words = format!(
-                "key enroll {} {policy} --chain {id}={first} --generation 0 --yes",
-                key.hash
-            );
-            run(machine.quorate(&words).args(
-                baker
-                    .authorized
-                    .iter()
-                    .map(|key| format!("--authorized-key={key}")),
-            ))?;
+            let words = format!("key enroll {} {policy} --chain {id}={first} --generation 0 --yes", key.hash);
+            run(machine.quorate(&words).args(baker.authorized.iter().map(|key| format!("--authorized-key={key}"))))?;
         }
         show_first_level(machine, chain, &baker.hashes()).await
     }
@@ -210,36 +173,15 @@ fn not_enrolled(other: &str) -> ExitError {
 }
 
 /// Returns the enabled keys, and their roles.
-pub(super) async fn enabled(
-    machine: &Machine,
-) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>), ExitError> {
-    let keys = machine
-        .node()?
-        .watermarks()
-        .await?
-        .keys
-        .into_iter()
-        .filter(|key| key.enrolled.enabled);
-    Ok(keys
-        .map(|key| (key.public_key_hash, key.enrolled.policy.role))
-        .unzip())
+pub(super) async fn enabled(machine: &Machine) -> Result<(Vec<PublicKeyHash>, Vec<KeyRole>), ExitError> {
+    let keys = machine.node()?.watermarks().await?.keys.into_iter().filter(|key| key.enrolled.enabled);
+    Ok(keys.map(|key| (key.public_key_hash, key.enrolled.policy.role)).unzip())
 }
 
 /// Returns the first level of these keys and the minutes until then, unless the chain is there.
-pub(super) async fn first_level(
-    machine: &Machine,
-    chain: &OctezNode,
-    keys: &[PublicKeyHash],
-) -> Option<(u32, u32)> {
-    let ((id, head), reports) = (
-        chain.head().await.ok()?,
-        machine.node().ok()?.keys().await.ok()?,
-    );
-    let first = keys
-        .iter()
-        .filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(id))
-        .max()?
-        .get();
+pub(super) async fn first_level(machine: &Machine, chain: &OctezNode, keys: &[PublicKeyHash]) -> Option<(u32, u32)> {
+    let ((id, head), reports) = (chain.head().await.ok()?, machine.node().ok()?.keys().await.ok()?);
+    let first = keys.iter().filter_map(|key| reports.enrolled(*key)?.policy.chains.first_level(id)).max()?.get();
     Some((first, first.checked_sub(head.get())?.saturating_add(5) / 10))
 }
 
@@ -250,9 +192,7 @@ pub(super) async fn show_first_level(
     keys: &[PublicKeyHash],
 ) -> Result<(), ExitError> {
     if let Some((first, minutes)) = first_level(machine, chain, keys).await {
-        note(&format!(
-            "This machine signs from level {first}, in about {minutes} minutes."
-        ));
+        note(&format!("This machine signs from level {first}, in about {minutes} minutes."));
     }
     machine.back_up();
     machine.status().await.map(drop)
@@ -261,20 +201,10 @@ pub(super) async fn show_first_level(
 /// Prints the commands that give a wallet the addresses of keys. One without a usual name is called by its hash.
 pub(super) fn show_imports(keys: impl IntoIterator<Item = (PublicKeyHash, Option<&'static str>)>) {
     for (key, usual) in keys {
-        let is_plain = |name: &String| {
-            name.chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
-        };
-        let known = Wallet::all()
-            .iter()
-            .find_map(|wallet| wallet.name_of(key))
-            .filter(is_plain);
-        let name = known
-            .or_else(|| usual.map(str::to_owned))
-            .unwrap_or_else(|| format!("key-{:.8}", key.to_string()));
-        note(&format!(
-            "    octez-client import secret key {name} \\\n      http://127.0.0.1:6732/{key} --force"
-        ));
+        let is_plain = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+        let known = Wallet::all().iter().find_map(|wallet| wallet.name_of(key)).filter(is_plain);
+        let name = known.or_else(|| usual.map(str::to_owned)).unwrap_or_else(|| format!("key-{:.8}", key.to_string()));
+        note(&format!("    octez-client import secret key {name} \\\n      http://127.0.0.1:6732/{key} --force"));
     }
 }
 
@@ -284,14 +214,9 @@ pub(in crate::commands) async fn send(
     confirmed: &[Fingerprint],
     yes: bool,
 ) -> Result<(), ExitError> {
-    let (node, status, (keys, _)) = (
-        machine.node()?,
-        machine.status().await?,
-        enabled(machine).await?,
-    );
+    let (node, status, (keys, _)) = (machine.node()?, machine.status().await?, enabled(machine).await?);
     let reports = node.keys().await?;
-    let (shared, keys): (Vec<_>, Vec<_>) =
-        keys.into_iter().partition(|key| reports.is_shared(*key));
+    let (shared, keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| reports.is_shared(*key));
     let mut failures = Vec::new();
     if !print_missing(&node, &shared).await {
         failures.push("no share is ever sent. Import each one on its own node.".to_owned());
@@ -304,13 +229,12 @@ pub(in crate::commands) async fn send(
         let missing = report.keys.iter().filter(|key| key.error.is_some());
         wanted.extend(missing.clone().map(|key| key.key));
         match missing.count() > 0 {
-            _ if report.error.is_some() => failures.push(format!(
-                "{} does not answer. When it does, run `quorate key send`.",
-                other.name
-            )),
-            true if status.me == Some(other.id) => failures.push(
-                "this node lacks a key. Run `quorate key send` on one that has it.".to_owned(),
-            ),
+            _ if report.error.is_some() => {
+                failures.push(format!("{} does not answer. When it does, run `quorate key send`.", other.name))
+            }
+            true if status.me == Some(other.id) => {
+                failures.push("this node lacks a key. Run `quorate key send` on one that has it.".to_owned())
+            }
             true => lacking.push(other),
             false => {}
         }
@@ -318,26 +242,13 @@ pub(in crate::commands) async fn send(
     let keys = Vec::from_iter(wanted);
     let nodes: Vec<_> = lacking.iter().map(|node| node.fingerprint).collect();
     if !nodes.iter().all(|node| confirmed.contains(node)) {
-        let names = and(lacking
-            .iter()
-            .map(|node| format!("{} at {}", node.name, short(&node.address))));
-        let question = format!(
-            "\nSend the secret {} of {}\nto {names}?",
-            number(keys.len(), "key", "keys"),
-            and(&keys)
-        );
-        talk::require(
-            &question,
-            yes,
-            "nothing was sent. `quorate key send` asks again.",
-        )
-        .await?;
+        let names = and(lacking.iter().map(|node| format!("{} at {}", node.name, short(&node.address))));
+        let question =
+            format!("\nSend the secret {} of {}\nto {names}?", number(keys.len(), "key", "keys"), and(&keys));
+        talk::require(&question, yes, "nothing was sent. `quorate key send` asks again.").await?;
     }
     if !nodes.is_empty() {
         failures.extend(node.send_keys(&nodes, &keys).await?);
     }
-    failures
-        .is_empty()
-        .then_some(())
-        .ok_or_else(|| ExitError::failed(failures.join("\n")))
+    failures.is_empty().then_some(()).ok_or_else(|| ExitError::failed(failures.join("\n")))
 }

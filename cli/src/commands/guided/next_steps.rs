@@ -14,9 +14,7 @@ pub(super) async fn show_ready(machine: &Machine, count: &str) -> Result<(), Exi
         Some(chain) => keys::first_level(machine, &chain, &keys).await,
         None => None,
     };
-    let from = first
-        .map(|(level, _)| format!(", and sign from level {level}"))
-        .unwrap_or_default();
+    let from = first.map(|(level, _)| format!(", and sign from level {level}")).unwrap_or_default();
     note(&format!("\nAll {count} machines are ready{from}."));
     invite::show_summary(machine).await
 }
@@ -24,9 +22,7 @@ pub(super) async fn show_ready(machine: &Machine, count: &str) -> Result<(), Exi
 pub(super) async fn show_baker(machine: &Machine, when: &str) -> Result<(), ExitError> {
     let (config, (keys, roles)) = (machine.config()?, keys::enabled(machine).await?);
     if config.signer.tls.is_some() {
-        note(&format!(
-            "\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."
-        ));
+        note(&format!("\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."));
         return Ok(());
     }
     let update = load_balancers::update(&config).join("\n    ");

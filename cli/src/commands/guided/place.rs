@@ -32,9 +32,7 @@ impl Place {
         let host = system.nodename().to_string_lossy();
         let host = node_name(host.split('.').next().unwrap_or_default()).ok();
         let says_nothing = ["debian", "localhost", "raspberrypi", "ubuntu"];
-        self.name
-            .clone()
-            .or_else(|| host.filter(|host| !says_nothing.contains(&host.as_str())))
+        self.name.clone().or_else(|| host.filter(|host| !says_nothing.contains(&host.as_str())))
     }
 
     /// Returns the address, if there is no doubt: the only private one, or the one on the way to the octez-node.
@@ -42,34 +40,19 @@ impl Place {
         let all = private_addresses();
         let on_the_way = || {
             let url = reqwest::Url::parse(&octez_node?.name()).ok()?;
-            let to = url
-                .socket_addrs(|| None)
-                .ok()?
-                .into_iter()
-                .find(|to| is_private(to.ip()))?;
+            let to = url.socket_addrs(|| None).ok()?.into_iter().find(|to| is_private(to.ip()))?;
             address_towards(to).filter(|address| all.contains(address))
         };
-        self.address
-            .or_else(|| all.first().copied().filter(|_| all.len() == 1))
-            .or_else(on_the_way)
+        self.address.or_else(|| all.first().copied().filter(|_| all.len() == 1)).or_else(on_the_way)
     }
 
-    pub(super) async fn address(
-        &self,
-        octez_node: Option<&OctezNode>,
-    ) -> Result<IpAddr, ExitError> {
+    pub(super) async fn address(&self, octez_node: Option<&OctezNode>) -> Result<IpAddr, ExitError> {
         match (self.found(octez_node), private_addresses()) {
             (Some(address), _) => Ok(address),
             (None, all) if all.is_empty() => Err(public()),
             (None, all) => {
-                let question = format!(
-                    "This machine has {}. Which one can the others reach?\nAddress",
-                    talk::and(all)
-                );
-                talk::ask(&question, None, "--address IP", async |text| {
-                    own_address(text)
-                })
-                .await
+                let question = format!("This machine has {}. Which one can the others reach?\nAddress", talk::and(all));
+                talk::ask(&question, None, "--address IP", async |text| own_address(text)).await
             }
         }
     }
@@ -78,9 +61,7 @@ impl Place {
 fn own_address(text: &str) -> Result<IpAddr, ExitError> {
     let address = text.trim_matches(['[', ']']).parse().ok();
     let own = address.filter(|address: &IpAddr| is_own(*address) && !address.is_unspecified());
-    own.ok_or_else(|| {
-        ExitError::failed("this is no IP address of this machine; `hostname -I` lists them")
-    })
+    own.ok_or_else(|| ExitError::failed("this is no IP address of this machine; `hostname -I` lists them"))
 }
 
 pub(super) fn is_own(address: IpAddr) -> bool {
@@ -89,24 +70,13 @@ pub(super) fn is_own(address: IpAddr) -> bool {
 
 /// Returns the address that this machine uses to reach another one. Nothing is sent.
 pub(super) fn address_towards(other: SocketAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(if other.is_ipv4() {
-        "0.0.0.0:0"
-    } else {
-        "[::]:0"
-    })
-    .ok()?;
-    socket
-        .connect(other)
-        .and_then(|()| socket.local_addr())
-        .ok()
-        .map(|own| own.ip())
+    let socket = UdpSocket::bind(if other.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect(other).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
 }
 
 fn private_addresses() -> Vec<IpAddr> {
     let all = run(Command::new("hostname").arg("-I")).unwrap_or_default();
-    let all = all
-        .split_whitespace()
-        .filter_map(|address| address.parse().ok());
+    let all = all.split_whitespace().filter_map(|address| address.parse().ok());
     all.filter(|address| is_private(*address)).collect()
 }
 
@@ -148,18 +118,8 @@ pub(super) fn check_address(address: IpAddr) -> Result<(), ExitError> {
 mod tests {
     #[test]
     fn plain_http_is_never_opened_to_the_internet() {
-        for address in [
-            "8.8.8.8",
-            "172.32.0.1",
-            "100.128.0.1",
-            "2a01:4f8::1",
-            "0.0.0.0",
-            "::",
-        ] {
-            assert_eq!(
-                super::check_address(address.parse().unwrap()),
-                Err(super::public())
-            );
+        for address in ["8.8.8.8", "172.32.0.1", "100.128.0.1", "2a01:4f8::1", "0.0.0.0", "::"] {
+            assert_eq!(super::check_address(address.parse().unwrap()), Err(super::public()));
         }
         for address in ["10.0.0.1", "192.168.1.2", "100.101.1.1", "fd00::1"] {
             assert!(super::is_private(address.parse().unwrap()));

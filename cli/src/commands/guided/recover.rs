@@ -44,20 +44,13 @@ pub(super) async fn leave(
             "only a person can say that they are lost. Run `quorate setup` in a terminal, without --yes.",
         ));
     }
-    let (chain, own) = (
-        add.chain(machine).await?,
-        machine.node()?.watermarks().await?,
-    );
+    let (chain, own) = (add.chain(machine).await?, machine.node()?.watermarks().await?);
     let old = OldCluster::new([read_each(backups)?, vec![own]].concat())?;
     let keys = old.enabled();
     let reports = machine.node()?.keys().await?;
     check_not_shared(keys.iter().copied().find(|key| reports.is_shared(*key)))?;
     let check_lost = async || {
-        for node in status
-            .nodes
-            .iter()
-            .filter(|node| status.me != Some(node.id))
-        {
+        for node in status.nodes.iter().filter(|node| status.me != Some(node.id)) {
             if key_at(&node.address).await == Some(node.fingerprint) {
                 return Err(ExitError::failed(format!(
                     "{} runs, so {UNCHANGED} See `quorate check` there.",
@@ -71,38 +64,23 @@ pub(super) async fn leave(
     };
     check_lost().await?;
     add.check_rivals(machine, &keys).await?;
-    talk::require(
-        "\nAre the others lost for good? This machine can then sign alone.",
-        false,
-        UNCHANGED,
-    )
-    .await?;
+    talk::require("\nAre the others lost for good? This machine can then sign alone.", false, UNCHANGED).await?;
     ask_off("them", false).await?;
     check_lost().await?;
     close(machine)?;
     machine.stop().await?;
     disk::create_dir(&machine.beside(DIR)).map_err(ExitError::io)?;
     let data_dir = machine.config()?.data_dir;
-    run(machine
-        .quorate("watermarks export --out")
-        .arg(machine.beside(DIR))
-        .arg("--data-dir")
-        .arg(data_dir))?;
+    run(machine.quorate("watermarks export --out").arg(machine.beside(DIR)).arg("--data-dir").arg(data_dir))?;
     machine.create(&[]).await?;
     Ok(chain)
 }
 
 /// Checks that this octez-node is enough to find the first levels.
 pub(super) async fn check_levels(old: &OldCluster, chain: &OctezNode) -> Result<(), ExitError> {
-    let first = FirstLevels {
-        heads: [chain.head().await?].into(),
-        given: Vec::new(),
-        margin: MARGIN,
-    };
+    let first = FirstLevels { heads: [chain.head().await?].into(), given: Vec::new(), margin: MARGIN };
     old.enrollments(first).map(drop).map_err(|error| {
-        ExitError::failed(format!(
-            "{UNCHANGED} This needs `quorate cluster recover`, see by-hand.md:\n{error}"
-        ))
+        ExitError::failed(format!("{UNCHANGED} This needs `quorate cluster recover`, see by-hand.md:\n{error}"))
     })
 }
 
@@ -123,13 +101,11 @@ pub(super) async fn ask_off(nodes: &str, yes: bool) -> Result<(), ExitError> {
 }
 
 /// Refuses while the chain has new signatures of the keys: the old nodes may only be out of reach.
-pub(super) async fn check_silent(
-    chain: &OctezNode,
-    keys: &[tezos::PublicKeyHash],
-    yes: bool,
-) -> Result<(), ExitError> {
+pub(super) async fn check_silent(chain: &OctezNode, keys: &[tezos::PublicKeyHash], yes: bool) -> Result<(), ExitError> {
     other_signer(chain, keys, yes).await?.map_or(Ok(()), |other| {
-        Err(ExitError::failed(format!("{UNCHANGED}\n{other}\nThe old nodes may still sign. Check the network, or try again in a minute.")))
+        Err(ExitError::failed(format!(
+            "{UNCHANGED}\n{other}\nThe old nodes may still sign. Check the network, or try again in a minute."
+        )))
     })
 }
 
@@ -139,10 +115,7 @@ pub(super) fn remember(machine: &Machine, backups: &[PathBuf]) -> Result<(), Exi
     let (dir, earlier) = (machine.beside(DIR), exports(machine));
     if backups.is_empty() {
         if earlier.iter().any(|file| is_given(file)) {
-            note(&format!(
-                "This continues the recovery from the backups in {}.",
-                dir.display()
-            ));
+            note(&format!("This continues the recovery from the backups in {}.", dir.display()));
         }
         return Ok(());
     }
@@ -161,50 +134,25 @@ pub(super) fn remember(machine: &Machine, backups: &[PathBuf]) -> Result<(), Exi
 }
 
 fn is_given(file: &Path) -> bool {
-    file.file_name()
-        .is_some_and(|name| name.to_string_lossy().starts_with(GIVEN))
+    file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(GIVEN))
 }
 
 /// Returns the files of a recovery that is not complete.
 pub(super) fn exports(machine: &Machine) -> Vec<PathBuf> {
-    let files = fs::read_dir(machine.beside(DIR))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|file| file.path());
-    files
-        .filter(|file| {
-            file.extension()
-                .is_some_and(|extension| extension == "json")
-        })
-        .collect()
+    let files = fs::read_dir(machine.beside(DIR)).into_iter().flatten().flatten().map(|file| file.path());
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "json")).collect()
 }
 
 /// Enrolls the keys of the export and of these backups.
-pub(super) async fn enroll(
-    machine: &Machine,
-    chain: &OctezNode,
-    backups: &[PathBuf],
-) -> Result<(), ExitError> {
+pub(super) async fn enroll(machine: &Machine, chain: &OctezNode, backups: &[PathBuf]) -> Result<(), ExitError> {
     machine.found_cluster().await?;
     let (config, exports) = (machine.config()?, exports(machine));
     // That of node.toml is the default. It may have a password, which is no argument.
-    let head =
-        (config.octez_node.as_ref() != Some(chain)).then(|| format!("--head={}", chain.setting()));
-    run(machine
-        .quorate("cluster recover --yes --watermarks")
-        .args(&exports)
-        .args(backups)
-        .args(head))?;
+    let head = (config.octez_node.as_ref() != Some(chain)).then(|| format!("--head={}", chain.setting()));
+    run(machine.quorate("cluster recover --yes --watermarks").args(&exports).args(backups).args(head))?;
     let old_nodes = machine.node()?.status().await?.old_nodes;
-    if !exports.iter().all(|file| is_given(file))
-        && old_nodes
-            .iter()
-            .any(|old| old.address == config.peers_address)
-    {
-        run(machine
-            .quorate("cluster forget --yes")
-            .arg(&config.peers_address))?;
+    if !exports.iter().all(|file| is_given(file)) && old_nodes.iter().any(|old| old.address == config.peers_address) {
+        run(machine.quorate("cluster forget --yes").arg(&config.peers_address))?;
     }
     close(machine)?;
     note("");
@@ -214,8 +162,9 @@ pub(super) async fn enroll(
 /// Puts the export aside.
 pub(super) fn close(machine: &Machine) -> Result<(), ExitError> {
     match machine.beside(DIR) {
-        dir if dir.exists() => disk::rename(&dir, &disk::free_path(&machine.beside("recovered-")))
-            .map_err(ExitError::io),
+        dir if dir.exists() => {
+            disk::rename(&dir, &disk::free_path(&machine.beside("recovered-"))).map_err(ExitError::io)
+        }
         _ => Ok(()),
     }
 }

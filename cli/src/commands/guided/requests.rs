@@ -32,24 +32,9 @@ pub(super) async fn authorized(
     if given.is_empty() && baker.keys.iter().any(|key| reports.is_shared(key.hash)) {
         keys = reports.bakers;
     } else if given.is_empty() {
-        let has_key = |wallet: &&Wallet| {
-            baker
-                .keys
-                .iter()
-                .any(|key| wallet.name_of(key.hash).is_some())
-        };
-        keys.extend(
-            Wallet::all()
-                .iter()
-                .filter(has_key)
-                .filter_map(of_wallet)
-                .flatten(),
-        );
-        let mut policies = reports
-            .keys
-            .into_iter()
-            .filter_map(|key| key.enrolled)
-            .peekable();
+        let has_key = |wallet: &&Wallet| baker.keys.iter().any(|key| wallet.name_of(key.hash).is_some());
+        keys.extend(Wallet::all().iter().filter(has_key).filter_map(of_wallet).flatten());
+        let mut policies = reports.keys.into_iter().filter_map(|key| key.enrolled).peekable();
         if may_ask && keys.is_empty() && policies.peek().is_none() {
             keys.extend(ask(chain, baker).await?);
         }
@@ -59,13 +44,8 @@ pub(super) async fn authorized(
     }
     note(&match keys.is_empty() {
         true if may_ask || !given.is_empty() => EVERYBODY.to_owned(),
-        true => format!(
-            "WARNING: {EVERYBODY}\nSee \"Signed requests\" in threats.md, and `--authorized-key`."
-        ),
-        false => format!(
-            "Only {} may ask for signatures.",
-            and(keys.iter().map(PublicKey::hash))
-        ),
+        true => format!("WARNING: {EVERYBODY}\nSee \"Signed requests\" in threats.md, and `--authorized-key`."),
+        false => format!("Only {} may ask for signatures.", and(keys.iter().map(PublicKey::hash))),
     });
     Ok(keys)
 }
@@ -86,20 +66,12 @@ async fn ask(chain: &OctezNode, baker: &Baker) -> Result<Option<PublicKey>, Exit
     let read = async |text: &str| {
         let last = text.rsplit([' ', '\t']).next().unwrap_or_default();
         let key = item(last).map_err(|_other| {
-            ExitError::failed(
-                "Paste the line that begins with \"Public Key\". Type none to let everybody ask.",
-            )
+            ExitError::failed("Paste the line that begins with \"Public Key\". Type none to let everybody ask.")
         })?;
         key.iter().try_for_each(|key| check(key, baker))?;
         Ok(key)
     };
-    talk::ask(
-        "Its public key (edpk...)",
-        None,
-        "--authorized-key PUBLIC_KEY",
-        read,
-    )
-    .await
+    talk::ask("Its public key (edpk...)", None, "--authorized-key PUBLIC_KEY", read).await
 }
 
 fn check(key: &PublicKey, baker: &Baker) -> Result<(), ExitError> {

@@ -30,17 +30,9 @@ pub(super) struct Secrets {
 
 impl Secrets {
     /// Stores the keys that this node lacks. One that is not active yet may be left out, and then leaves `baker`.
-    pub(super) async fn store(
-        &self,
-        machine: &Machine,
-        baker: &mut Baker,
-    ) -> Result<(), ExitError> {
+    pub(super) async fn store(&self, machine: &Machine, baker: &mut Baker) -> Result<(), ExitError> {
         let texts = self.secret_key_file.iter().map(|path| {
-            let path = if path.is_dir() {
-                &path.join("secret_keys")
-            } else {
-                path
-            };
+            let path = if path.is_dir() { &path.join("secret_keys") } else { path };
             input::file(path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)
         });
         let texts: Vec<_> = texts.collect::<Result<_, _>>()?;
@@ -50,59 +42,34 @@ impl Secrets {
             if is_loaded(machine, hash).await? {
                 continue;
             }
-            let found = texts
-                .iter()
-                .map(|text| self.find(text, None, hash))
-                .reduce(Result::or);
+            let found = texts.iter().map(|text| self.find(text, None, hash)).reduce(Result::or);
             let later = format!("{hash} is not active yet. Add it now?");
             match found {
                 Some(Ok(secret)) => import(machine, &secret)?,
-                _ if key.pending.is_some()
-                    && (talk::is_script() || !talk::agrees(&later, false).await?) =>
-                {
+                _ if key.pending.is_some() && (talk::is_script() || !talk::agrees(&later, false).await?) => {
                     remark(&format!("Before {hash} is active, run `quorate key add`."));
                     baker.keys.retain(|other| other.hash != hash);
                 }
                 Some(Err(error)) => {
-                    return Err(ExitError::new(
-                        error.exit,
-                        format!("--secret-key-file: {error}"),
-                    ));
+                    return Err(ExitError::new(error.exit, format!("--secret-key-file: {error}")));
                 }
                 None if talk::is_script() => return Err(talk::missing("--secret-key-file FILE")),
                 None if is_only => self.ask(machine, hash, "Its secret key").await?,
-                None => {
-                    self.ask(machine, hash, &format!("The secret key of {hash}"))
-                        .await?
-                }
+                None => self.ask(machine, hash, &format!("The secret key of {hash}")).await?,
             }
         }
         Ok(())
     }
 
-    fn find(
-        &self,
-        text: &str,
-        name: Option<&str>,
-        key: PublicKeyHash,
-    ) -> Result<SecretKey, ExitError> {
+    fn find(&self, text: &str, name: Option<&str>, key: PublicKeyHash) -> Result<SecretKey, ExitError> {
         SecretInput::find(text, name, key, self.password_file.as_deref())
     }
 
-    async fn ask(
-        &self,
-        machine: &Machine,
-        key: PublicKeyHash,
-        what: &str,
-    ) -> Result<(), ExitError> {
+    async fn ask(&self, machine: &Machine, key: PublicKeyHash, what: &str) -> Result<(), ExitError> {
         for wallet in Wallet::all() {
             if let (Some(name), Some(text)) = (wallet.name_of(key), wallet.text("secret_keys"))
                 && secret_input::has(&text, &name)
-                && talk::agrees(
-                    &format!("{what} is in {}. Use it?", wallet.0.display()),
-                    false,
-                )
-                .await?
+                && talk::agrees(&format!("{what} is in {}. Use it?", wallet.0.display()), false).await?
             {
                 match self.find(&text, Some(&name), key) {
                     Ok(secret) => return import(machine, &secret),
@@ -112,8 +79,7 @@ impl Secrets {
         }
         loop {
             let text =
-                secret_input::pasted(&format!("{what} (paste it; nothing is shown): "), true)
-                    .map_err(ExitError::io)?;
+                secret_input::pasted(&format!("{what} (paste it; nothing is shown): "), true).map_err(ExitError::io)?;
             if text.trim().is_empty() {
                 if !connect_hsm(machine).await? {
                     continue;
@@ -158,10 +124,7 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
         if module.is_empty() {
             return Ok(false);
         }
-        let Some(module) = input::argument(&module)
-            .ok()
-            .filter(|path| path.is_absolute() && path.is_file())
-        else {
+        let Some(module) = input::argument(&module).ok().filter(|path| path.is_absolute() && path.is_file()) else {
             remark("There is no such file. Type its whole path.");
             continue;
         };
@@ -182,11 +145,8 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
         if let Err(error) = try_keystore(machine, &table).await {
             disk::remove(&pin_file).map_err(ExitError::io)?;
             remark(&match error.what.contains("correct the PIN") {
-                true => "The HSM rejects the PIN. After a few wrong ones, it locks; see keys.md."
-                    .to_owned(),
-                false => format!(
-                    "{error}\nIf the library needs a device, a directory or a variable, see keys.md."
-                ),
+                true => "The HSM rejects the PIN. After a few wrong ones, it locks; see keys.md.".to_owned(),
+                false => format!("{error}\nIf the library needs a device, a directory or a variable, see keys.md."),
             });
         }
     }
@@ -198,10 +158,7 @@ async fn try_keystore(machine: &Machine, table: &str) -> Result<(), ExitError> {
         machine.stop().await?;
         machine.start().await?;
         let errors = machine.node()?.reload(false).await?.errors;
-        errors
-            .is_empty()
-            .then_some(())
-            .ok_or_else(|| ExitError::failed(errors.join("\n")))
+        errors.is_empty().then_some(()).ok_or_else(|| ExitError::failed(errors.join("\n")))
     };
     let old = settings::edit(machine, |text| format!("{text}{table}"))?;
     let tried = restart().await;

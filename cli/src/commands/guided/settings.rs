@@ -29,11 +29,7 @@ pub(super) fn write(
     baker: Option<PublicKeyHash>,
 ) -> Result<(), ExitError> {
     let [peers, signer, ops] = PORTS.map(|port| SocketAddr::new(address, port));
-    let data_dir = if machine.is_installed() {
-        PACKAGE_DIR
-    } else {
-        "data"
-    };
+    let data_dir = if machine.is_installed() { PACKAGE_DIR } else { "data" };
     let password = machine.beside("password");
     let setting = |field, value: Option<String>| match value {
         Some(value) => format!("{field} = {}", Value::String(value)),
@@ -50,32 +46,17 @@ pub(super) fn write(
         ops = ops,
         password = Value::String(password.display().to_string()),
     );
-    Config::parse(&text, &machine.file)
-        .map_err(|error| ExitError::new(Exit::Config, error))?
-        .check_disks()?;
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o755)
-        .create(machine.beside(""))
-        .map_err(ExitError::io)?;
+    Config::parse(&text, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?.check_disks()?;
+    DirBuilder::new().recursive(true).mode(0o755).create(machine.beside("")).map_err(ExitError::io)?;
     // Key files of an earlier node need the old one.
     if !password.exists() {
         let mut random = Zeroizing::new([0; 24]);
         getrandom::fill(&mut *random).map_err(ExitError::io)?;
-        write_secret(
-            &password,
-            Zeroizing::new(hex::encode(&random)).as_bytes(),
-            &machine.beside("").join(data_dir),
-        )?;
+        write_secret(&password, Zeroizing::new(hex::encode(&random)).as_bytes(), &machine.beside("").join(data_dir))?;
     }
     let is_secret = octez_node.is_some_and(OctezNode::may_be_secret);
     let group = fs::metadata(password).map(|password| password.gid()).ok();
-    put(
-        &machine.file,
-        text.as_bytes(),
-        if is_secret { 0o640 } else { 0o644 },
-        (None, group),
-    )
+    put(&machine.file, text.as_bytes(), if is_secret { 0o640 } else { 0o644 }, (None, group))
 }
 
 /// Adds `[times]` to the `node.toml` that [`write()`] has just written.
@@ -95,19 +76,12 @@ pub(super) fn is_ours(machine: &Machine) -> bool {
 
 /// Writes a file that only the owner of the data directory can read.
 pub(super) fn write_secret(path: &Path, secret: &[u8], data_dir: &Path) -> Result<(), ExitError> {
-    let owner = fs::metadata(data_dir)
-        .ok()
-        .map(|dir| (dir.uid(), dir.gid()));
+    let owner = fs::metadata(data_dir).ok().map(|dir| (dir.uid(), dir.gid()));
     put(path, secret, 0o600, owner.unzip())
 }
 
 /// Writes a file that appears with its content, mode and owner, or not at all.
-fn put(
-    path: &Path,
-    bytes: &[u8],
-    mode: u32,
-    (user, group): (Option<u32>, Option<u32>),
-) -> Result<(), ExitError> {
+fn put(path: &Path, bytes: &[u8], mode: u32, (user, group): (Option<u32>, Option<u32>)) -> Result<(), ExitError> {
     let staged = disk::staged(path);
     let write = || {
         disk::write_atomically(&staged, &[bytes])?;
@@ -119,10 +93,7 @@ fn put(
 }
 
 /// Changes `node.toml`, if it stays valid. The caller has asked for that. Returns the old text.
-pub(super) fn edit(
-    machine: &Machine,
-    change: impl FnOnce(&str) -> String,
-) -> Result<Zeroizing<String>, ExitError> {
+pub(super) fn edit(machine: &Machine, change: impl FnOnce(&str) -> String) -> Result<Zeroizing<String>, ExitError> {
     let file = fs::canonicalize(&machine.file).map_err(ExitError::io)?;
     let old = input::file(&file, WRITTEN_BYTES_MAX).map_err(ExitError::io)?;
     let new = change(&old);
@@ -134,30 +105,18 @@ pub(super) fn edit(
     }
     Config::parse(&new, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?;
     let was = fs::metadata(&file).map_err(ExitError::io)?;
-    put(
-        &file,
-        new.as_bytes(),
-        was.mode(),
-        (Some(was.uid()), Some(was.gid())),
-    )?;
+    put(&file, new.as_bytes(), was.mode(), (Some(was.uid()), Some(was.gid())))?;
     Ok(old)
 }
 
 /// Sets a field before the first table of `node.toml`, after a question.
-pub(super) async fn set(
-    machine: &Machine,
-    field: &str,
-    value: &str,
-    yes: bool,
-) -> Result<(), ExitError> {
+pub(super) async fn set(machine: &Machine, field: &str, value: &str, yes: bool) -> Result<(), ExitError> {
     let question = format!("Change `{field}` in {}?", machine.file.display());
     talk::require(&question, yes, "nothing was changed.").await?;
     let setting = format!("{field} = {}", Value::from(value));
     let change = |text: &str| {
         let mut lines: Vec<_> = text.split('\n').collect();
-        let mut top = lines
-            .iter_mut()
-            .take_while(|line| !line.trim_start().starts_with('['));
+        let mut top = lines.iter_mut().take_while(|line| !line.trim_start().starts_with('['));
         match top.find(|line| line.split('=').next().map(str::trim) == Some(field)) {
             Some(line) => *line = &setting,
             None => lines.insert(0, &setting),
@@ -168,11 +127,7 @@ pub(super) async fn set(
 }
 
 /// Moves the node to a new address, if the old one is gone or `--address` names another. Returns whether it has.
-pub(super) async fn follow_address(
-    machine: &Machine,
-    place: &Place,
-    yes: bool,
-) -> Result<bool, ExitError> {
+pub(super) async fn follow_address(machine: &Machine, place: &Place, yes: bool) -> Result<bool, ExitError> {
     let config = machine.config()?;
     let Ok(old) = config.peers_address.parse().map(|old: SocketAddr| old.ip()) else {
         return Ok(false);
@@ -182,25 +137,12 @@ pub(super) async fn follow_address(
     if !place.address.map_or(is_gone, |new| new != old) {
         return Ok(false);
     }
-    let new = Some(place.address(config.octez_node.as_ref()).await?)
-        .filter(|new| is_private(*new))
-        .ok_or_else(public)?;
-    if !talk::agrees(
-        &format!("This machine was at {old}, and is at {new} now. Tell the others?"),
-        yes,
-    )
-    .await?
-    {
+    let new =
+        Some(place.address(config.octez_node.as_ref()).await?).filter(|new| is_private(*new)).ok_or_else(public)?;
+    if !talk::agrees(&format!("This machine was at {old}, and is at {new} now. Tell the others?"), yes).await? {
         return Ok(false);
     }
-    let start = |address| {
-        format!(
-            "\"{}",
-            SocketAddr::new(address, 0)
-                .to_string()
-                .trim_end_matches('0')
-        )
-    };
+    let start = |address| format!("\"{}", SocketAddr::new(address, 0).to_string().trim_end_matches('0'));
     edit(machine, |text| text.replace(&start(old), &start(new)))?;
     machine.stop().await?;
     Ok(true)

@@ -47,9 +47,7 @@ impl Setup {
         if !self.backup.is_empty() {
             let keys = read_backups(&self.backup)?.keys.into_values();
             if keys.len() == 0 {
-                return Err(ExitError::failed(
-                    "this backup has no keys, so nothing was changed. Use a later one.",
-                ));
+                return Err(ExitError::failed("this backup has no keys, so nothing was changed. Use a later one."));
             }
             let mut shared = keys.filter(|key| key.shared && key.enrolled.enabled);
             recover::check_not_shared(shared.next().map(|key| key.public_key_hash))?;
@@ -79,9 +77,7 @@ impl Setup {
         }
         let mut backups = self.backup.as_slice();
         if status.me.is_none() {
-            machine
-                .status_when(LISTENING, |status| !status.rivals.is_empty())
-                .await?;
+            machine.status_when(LISTENING, |status| !status.rivals.is_empty()).await?;
         } else if !status.bootstrap_on.is_empty() {
             return Err(ExitError::failed(status.summary()));
         } else if status.may_fail.is_none() && status.nodes.len() > 1 {
@@ -100,25 +96,16 @@ impl Setup {
 
     /// Asks the first questions, and writes `node.toml`.
     async fn configure(&self, machine: &Machine) -> Result<Option<Answers>, ExitError> {
-        let Self {
-            add, place, no_key, ..
-        } = self;
+        let Self { add, place, no_key, .. } = self;
         let found = baker::find_chain(add.octez_node.as_deref()).await?;
         let options = [
             (place.found(found.as_ref()).is_some(), "--address IP"),
             (found.is_some(), "--octez-node ADDRESS"),
             (*no_key || add.baker.is_some(), "--baker tz..."),
-            (
-                *no_key || !add.secrets.secret_key_file.is_empty(),
-                "--secret-key-file FILE",
-            ),
+            (*no_key || !add.secrets.secret_key_file.is_empty(), "--secret-key-file FILE"),
             (add.yes, "--yes"),
         ];
-        let missing: Vec<_> = options
-            .iter()
-            .filter(|(given, _)| !given)
-            .map(|(_, option)| *option)
-            .collect();
+        let missing: Vec<_> = options.iter().filter(|(given, _)| !given).map(|(_, option)| *option).collect();
         if talk::is_script() && !missing.is_empty() {
             return Err(talk::missing(&missing.join(" ")));
         }
@@ -126,10 +113,7 @@ impl Setup {
             "This is the first of three machines that sign for your baker. On the other two,\n\
              run the line that appears here at the end, not this command.\n",
         );
-        let (name, address) = (
-            place.wish().unwrap_or_else(|| "n1".to_owned()),
-            place.address(found.as_ref()).await?,
-        );
+        let (name, address) = (place.wish().unwrap_or_else(|| "n1".to_owned()), place.address(found.as_ref()).await?);
         place::check_address(address)?;
         note(&format!("This machine is {name} at {address}."));
         let chain = baker::chain(found).await?;
@@ -137,13 +121,7 @@ impl Setup {
             true => None,
             false => Some(Baker::ask(&chain, add.baker, None).await?),
         };
-        settings::write(
-            machine,
-            &name,
-            address,
-            Some(&chain),
-            baker.as_ref().map(|baker| baker.address),
-        )?;
+        settings::write(machine, &name, address, Some(&chain), baker.as_ref().map(|baker| baker.address))?;
         Ok(baker.map(|baker| (chain, baker)))
     }
 
@@ -227,12 +205,10 @@ impl Setup {
             started => started,
         };
         match status {
-            Ok(status) if status.joining => {
-                why_not("This machine has run `quorate join`, and waits to be added.")
+            Ok(status) if status.joining => why_not("This machine has run `quorate join`, and waits to be added."),
+            Err(error) if NEVER_RETURNS.contains(&error.exit) => {
+                why_not(&format!("The old node of this machine cannot start: {error}"))
             }
-            Err(error) if NEVER_RETURNS.contains(&error.exit) => why_not(&format!(
-                "The old node of this machine cannot start: {error}"
-            )),
             other => other.map(|_| None),
         }
     }
@@ -246,19 +222,12 @@ impl Setup {
     ) -> Result<Option<Answers>, ExitError> {
         let (add, reports) = (&self.add, machine.node()?.keys().await?);
         let files = [&recover::exports(machine), backups].concat();
-        let old = (!files.is_empty())
-            .then(|| read_backups(&files))
-            .transpose()?;
+        let old = (!files.is_empty()).then(|| read_backups(&files)).transpose()?;
         let mut policies = reports.keys.iter().filter_map(|key| key.enrolled.as_ref());
-        let lacks = |key| {
-            policies
-                .clone()
-                .any(|policy| !policy.policy.authorized_keys.contains(key))
-        };
+        let lacks = |key| policies.clone().any(|policy| !policy.policy.authorized_keys.contains(key));
         if let Some(key) = add.authorized_key.iter().flatten().find(|key| lacks(key)) {
-            let what = format!(
-                "your keys are enrolled already. For each, run: quorate key edit KEY --authorized-key {key}"
-            );
+            let what =
+                format!("your keys are enrolled already. For each, run: quorate key edit KEY --authorized-key {key}");
             return Err(ExitError::failed(what));
         }
         let is_done = policies.any(|policy| policy.policy.role != KeyRole::Companion);
@@ -280,9 +249,7 @@ impl Setup {
                 (chain, baker)
             }
         };
-        baker
-            .keys
-            .retain(|key| reports.enrolled(key.hash).is_none());
+        baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
         add.check_rivals(machine, &baker.hashes()).await?;
         add.secrets.store(machine, &mut baker).await?;
         if let Some(old) = old {
@@ -294,15 +261,12 @@ impl Setup {
             add.check_rivals(machine, &lost).await?;
             recover::enroll(machine, &chain, backups).await?;
             for key in baker.hashes().iter().filter(|key| !lost.contains(key)) {
-                note(&format!(
-                    "The backup lacks {key}. Run `quorate key add` now."
-                ));
+                note(&format!("The backup lacks {key}. Run `quorate key add` now."));
             }
             return Ok(None);
         }
         // Now, because the baker is stopped when the keys are enrolled.
-        baker.authorized =
-            requests::authorized(machine, &chain, &baker, (&add.authorized_key, add.yes)).await?;
+        baker.authorized = requests::authorized(machine, &chain, &baker, (&add.authorized_key, add.yes)).await?;
         match add.is_free(&chain, &baker).await? {
             true => add.enroll(machine, &chain, &baker).await.map(|()| None),
             false => Ok(Some((chain, baker))),
@@ -321,39 +285,27 @@ impl Setup {
                 Some(key) => format!("--authorized-key {key}"),
                 None => "--authorized-key none".to_owned(),
             }));
-            let invite = Invite {
-                yes,
-                ..Invite::default()
-            };
+            let invite = Invite { yes, ..Invite::default() };
             used = invite.invite(machine, &command.join(" ")).await?;
             if used.is_none() {
                 return show_baker(machine, "When both have joined,").await;
             }
         }
         let status = machine.status().await?;
-        let others: Vec<_> = status
-            .nodes
-            .iter()
-            .filter(|node| status.me != Some(node.id))
-            .collect();
+        let others: Vec<_> = status.nodes.iter().filter(|node| status.me != Some(node.id)).collect();
         if let Some(silent) = others.iter().find(|node| node.role == "unknown") {
             return Err(ExitError::failed(format!(
                 "{} does not answer. Start it, or replace it with: quorate invite",
                 silent.describe()
             )));
         }
-        let (guests, failures) = used
-            .map(|used| (used.guests, used.finished.unwrap_or_default()))
-            .unwrap_or_default();
+        let (guests, failures) = used.map(|used| (used.guests, used.finished.unwrap_or_default())).unwrap_or_default();
         if others.is_empty() {
             return Err(ExitError::failed(failures.join("\n")));
         }
         // A yes in this run is also for the keys that wait for the old signer.
-        let confirmed: Vec<_> = guests
-            .iter()
-            .map(|guest| guest.member.fingerprint)
-            .filter(|_| waiting.is_some())
-            .collect();
+        let confirmed: Vec<_> =
+            guests.iter().map(|guest| guest.member.fingerprint).filter(|_| waiting.is_some()).collect();
         if let Some((chain, baker)) = waiting {
             let ready = format!("{} are ready. ", and(others.iter().map(|node| &node.name)));
             self.add.wait_until_free(&ready, &chain, &baker).await?;

@@ -15,10 +15,7 @@ pub(super) fn is_script() -> bool {
 
 /// Returns the error for a script that lacks these options.
 pub(super) fn missing(options: &str) -> ExitError {
-    ExitError::new(
-        Exit::Config,
-        format!("there is no terminal for questions. Add: {options}"),
-    )
+    ExitError::new(Exit::Config, format!("there is no terminal for questions. Add: {options}"))
 }
 
 /// Prints a remark about an answer.
@@ -36,13 +33,9 @@ pub(super) async fn ask<T>(
     if is_script() {
         return Err(missing(option));
     }
-    let shown = default
-        .as_ref()
-        .map(|text| format!(" [{text}]"))
-        .unwrap_or_default();
+    let shown = default.as_ref().map(|text| format!(" [{text}]")).unwrap_or_default();
     loop {
-        let typed =
-            Some(output::ask(&format!("{question}{shown}: "))?).filter(|text| !text.is_empty());
+        let typed = Some(output::ask(&format!("{question}{shown}: "))?).filter(|text| !text.is_empty());
         if let Some(answer) = typed.as_ref().or(default.as_ref()) {
             if let Err(error) = input::check_not_secret(answer) {
                 remark(&error);
@@ -71,19 +64,12 @@ pub(super) async fn agrees(question: &str, yes: bool) -> Result<bool, ExitError>
 
 /// The same, but a no ends the command with this sentence.
 pub(super) async fn require(question: &str, yes: bool, otherwise: &str) -> Result<(), ExitError> {
-    agrees(question, yes)
-        .await?
-        .then_some(())
-        .ok_or_else(|| ExitError::failed(otherwise))
+    agrees(question, yes).await?.then_some(()).ok_or_else(|| ExitError::failed(otherwise))
 }
 
 /// Joins names with "and".
 pub(super) fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
-    names
-        .into_iter()
-        .map(|name| name.to_string())
-        .collect::<Vec<_>>()
-        .join(" and ")
+    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(" and ")
 }
 
 /// Chooses the words for one, or for several.
@@ -96,8 +82,5 @@ pub(super) const ADDING: Duration = Duration::from_secs(120);
 
 /// Says where the data of an earlier node is.
 pub(super) fn put_aside(dir: &std::path::Path) {
-    note(&format!(
-        "The old node of this machine can never return. Its data is now in\n{}.",
-        dir.display()
-    ));
+    note(&format!("The old node of this machine can never return. Its data is now in\n{}.", dir.display()));
 }

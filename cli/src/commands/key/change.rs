@@ -80,11 +80,7 @@ impl Edit {
                 output::note(&line);
             }
             warn_of_losses(enrolled, &edit);
-            OperatorCommand::Edit {
-                key,
-                generation,
-                edit: Box::new(edit),
-            }
+            OperatorCommand::Edit { key, generation, edit: Box::new(edit) }
         })
     }
 }
@@ -104,25 +100,15 @@ pub(super) fn warn_of_losses(enrolled: &KeyPolicyReport, edit: &KeyEdit) {
 fn lost(enrolled: &KeyPolicyReport, edit: &KeyEdit) -> Vec<String> {
     let mut chains = Vec::new();
     if let (Chains::Listed(old), Some(new)) = (&enrolled.policy.chains, &edit.chains) {
-        let lost = old
-            .iter()
-            .filter(|(chain, _)| new.first_level(**chain).is_none());
+        let lost = old.iter().filter(|(chain, _)| new.first_level(**chain).is_none());
         chains.extend(lost.map(|(chain, level)| format!("--chain {chain}={level}")));
     }
     [
         chains,
         removed("kind", &enrolled.policy.kinds, edit.kinds.as_ref()),
-        removed(
-            "operation",
-            &enrolled.policy.operations,
-            edit.operations.as_ref(),
-        ),
+        removed("operation", &enrolled.policy.operations, edit.operations.as_ref()),
         removed("ballot", &enrolled.policy.ballots, edit.ballots.as_ref()),
-        removed(
-            "authorized-key",
-            &enrolled.policy.authorized_keys,
-            edit.authorized_keys.as_ref(),
-        ),
+        removed("authorized-key", &enrolled.policy.authorized_keys, edit.authorized_keys.as_ref()),
     ]
     .concat()
 }
@@ -143,24 +129,15 @@ fn removed<T: Display + PartialEq>(
 
 impl Raise {
     pub(in crate::commands) fn run(self, file: &Path) -> Result<(), ExitError> {
-        let Self {
-            args,
-            chain,
-            level,
-            kind,
-        } = self;
+        let Self { args, chain, level, kind } = self;
         let key = args.key;
-        let question = format!(
-            "Never sign with {key} on {chain} at or below level {level}? This cannot be undone."
-        );
-        args.run(file, &question, |_, generation| {
-            OperatorCommand::RaiseWatermark {
-                key,
-                generation,
-                chain,
-                kind,
-                level,
-            }
+        let question = format!("Never sign with {key} on {chain} at or below level {level}? This cannot be undone.");
+        args.run(file, &question, |_, generation| OperatorCommand::RaiseWatermark {
+            key,
+            generation,
+            chain,
+            kind,
+            level,
         })
     }
 }
@@ -184,16 +161,8 @@ impl Enable {
                 let mut chains = enrolled.policy.chains.clone();
                 let text = silence.begin(key, enrolled, &mut chains)?;
                 if chains != enrolled.policy.chains {
-                    let edit = Box::new(KeyEdit {
-                        chains: Some(chains),
-                        ..KeyEdit::default()
-                    });
-                    node.propose(OperatorCommand::Edit {
-                        key,
-                        generation,
-                        edit,
-                    })
-                    .await?;
+                    let edit = Box::new(KeyEdit { chains: Some(chains), ..KeyEdit::default() });
+                    node.propose(OperatorCommand::Edit { key, generation, edit }).await?;
                     generation = generation.saturating_add(1);
                 }
                 output::note(&text);
@@ -201,10 +170,7 @@ impl Enable {
             let enable = OperatorCommand::Enable { key, generation };
             let (committed, outstanding) = (node.propose(enable).await?, None);
             if args.json {
-                return output::json(&ChangeOutput {
-                    committed,
-                    outstanding,
-                });
+                return output::json(&ChangeOutput { committed, outstanding });
             }
             output::line("done");
             check::print_missing(&node, &[key]).await;
@@ -217,17 +183,13 @@ impl KeyArgs {
     pub(super) fn disable(self, file: &Path) -> Result<(), ExitError> {
         let key = self.key;
         let question = format!("Stop signing with {key} on all nodes?");
-        self.run(file, &question, |_, generation| OperatorCommand::Disable {
-            key,
-            generation,
-        })
+        self.run(file, &question, |_, generation| OperatorCommand::Disable { key, generation })
     }
 
     /// Returns the policy of the key.
     fn enrolled<'a>(&self, reports: &'a KeyReports) -> Result<&'a KeyPolicyReport, ExitError> {
         let key = self.key;
-        let missing =
-            || ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"));
+        let missing = || ExitError::failed(format!("{key} is not enrolled; see `quorate key list`"));
         reports.enrolled(key).ok_or_else(missing)
     }
 
@@ -244,10 +206,7 @@ impl KeyArgs {
             let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
             output::confirm_despite(&warnings::of(&reports, [&command]), question, self.yes)?;
             // Earlier grants must not be signed after these commands.
-            let waits = matches!(
-                command,
-                OperatorCommand::Disable { .. } | OperatorCommand::RaiseWatermark { .. }
-            );
+            let waits = matches!(command, OperatorCommand::Disable { .. } | OperatorCommand::RaiseWatermark { .. });
             let committed = node.propose(command).await?;
             let outstanding = match waits {
                 true => Some(node.outstanding(committed.entry).await?),
@@ -255,10 +214,7 @@ impl KeyArgs {
             };
             match &outstanding {
                 _ if self.json => {
-                    return output::json(&ChangeOutput {
-                        committed,
-                        outstanding,
-                    });
+                    return output::json(&ChangeOutput { committed, outstanding });
                 }
                 Some(outstanding) => report(outstanding),
                 None => output::line("done"),

@@ -90,9 +90,7 @@ pub(in crate::commands) async fn print_missing(node: &AdminClient, keys: &[Publi
 ///
 /// # Errors
 /// Returns an error if no majority confirms the keys.
-pub(in crate::commands) async fn enabled_keys(
-    node: &AdminClient,
-) -> Result<Vec<PublicKeyHash>, ExitError> {
+pub(in crate::commands) async fn enabled_keys(node: &AdminClient) -> Result<Vec<PublicKeyHash>, ExitError> {
     let state = node.watermarks().await?;
     if !state.confirmed {
         return Err(ExitError::failed(
@@ -105,11 +103,7 @@ pub(in crate::commands) async fn enabled_keys(
 }
 
 /// Asks each node about these keys. With `delete_old`, the nodes first delete the shares that none of them needs.
-async fn rows(
-    node: &AdminClient,
-    keys: &[PublicKeyHash],
-    delete_old: bool,
-) -> Result<Vec<Row>, ExitError> {
+async fn rows(node: &AdminClient, keys: &[PublicKeyHash], delete_old: bool) -> Result<Vec<Row>, ExitError> {
     // A node that has just started does not reach the others yet.
     let status = settled(node).await?;
     let (mut statuses, shares) = tokio::join!(node.key_status(keys), node.shares(false));
@@ -124,24 +118,17 @@ async fn rows(
     let mut keys = keys.to_vec();
     if !with_old.is_empty() {
         // Old shares are a danger also while their key is disabled.
-        let more: Vec<_> = with_old
-            .into_iter()
-            .filter(|key| !keys.contains(key))
-            .collect();
+        let more: Vec<_> = with_old.into_iter().filter(|key| !keys.contains(key)).collect();
         keys.extend(more);
         shares = node.shares(true).await?;
         statuses = node.key_status(&keys).await;
     }
     let statuses = statuses?;
-    let shares = shares
-        .into_iter()
-        .filter_map(|(id, node)| Some((id, node.ok()?)));
+    let shares = shares.into_iter().filter_map(|(id, node)| Some((id, node.ok()?)));
     let shares: BTreeMap<u64, NodeShares> = shares.collect();
     let members = status.nodes.iter().filter(|node| node.status.stays());
     let members = members.map(|node| node.id).collect();
-    let rows = keys
-        .iter()
-        .map(|key| Row::new(*key, &statuses).with_shares(&shares, &members));
+    let rows = keys.iter().map(|key| Row::new(*key, &statuses).with_shares(&shares, &members));
     Ok(rows.collect())
 }
 
@@ -158,12 +145,7 @@ impl Row {
             nodes.insert(status.node, responds.then_some(error.is_none()));
             errors.extend(error.map(|error| (status.node, with_command(error))));
         }
-        Self {
-            key,
-            nodes,
-            errors,
-            deleted_old_shares: BTreeSet::new(),
-        }
+        Self { key, nodes, errors, deleted_old_shares: BTreeSet::new() }
     }
 
     /// Adds what only the comparison of all nodes shows, if the key is shared.
@@ -189,12 +171,7 @@ impl Row {
             }
             // An error in the configuration of a node with a share comes first.
             let has_own_error = self.errors.contains_key(id) && shared.has_own_share(*id);
-            self.errors.extend(
-                shared
-                    .problem(*id)
-                    .filter(|_| !has_own_error)
-                    .map(|what| (*id, what)),
-            );
+            self.errors.extend(shared.problem(*id).filter(|_| !has_own_error).map(|what| (*id, what)));
         }
         self
     }
@@ -213,11 +190,7 @@ impl Row {
             output::line(&format!("  node {node}: {error}"));
         }
         if !self.deleted_old_shares.is_empty() {
-            let nodes: Vec<_> = self
-                .deleted_old_shares
-                .iter()
-                .map(|id| format!("node {id}"))
-                .collect();
+            let nodes: Vec<_> = self.deleted_old_shares.iter().map(|id| format!("node {id}")).collect();
             output::line(&format!("  deleted the old shares on {}", nodes.join(", ")));
         }
     }
@@ -258,29 +231,14 @@ mod tests {
         let key = secret.public_key().hash();
         let status = |node, error: Option<&str>| NodeKeyStatus {
             node,
-            keys: vec![KeyStatus {
-                key,
-                deterministic: None,
-                error: error.map(str::to_owned),
-            }],
+            keys: vec![KeyStatus { key, deterministic: None, error: error.map(str::to_owned) }],
             error: None,
         };
-        let offline = NodeKeyStatus {
-            node: 4,
-            keys: Vec::new(),
-            error: Some("connection refused".to_owned()),
-        };
-        let statuses = [
-            status(1, None),
-            status(2, Some("the PIN is wrong")),
-            status(3, Some(NO_SECRET_KEY)),
-            offline,
-        ];
+        let offline = NodeKeyStatus { node: 4, keys: Vec::new(), error: Some("connection refused".to_owned()) };
+        let statuses = [status(1, None), status(2, Some("the PIN is wrong")), status(3, Some(NO_SECRET_KEY)), offline];
         let row = Row::new(key, &statuses);
         assert!(!row.is_complete());
-        let shown = format!(
-            "{key}  node 1 can sign, node 2 cannot sign, node 3 cannot sign, node 4 does not respond"
-        );
+        let shown = format!("{key}  node 1 can sign, node 2 cannot sign, node 3 cannot sign, node 4 does not respond");
         assert_eq!(row.to_string(), shown);
         let errors: Vec<&str> = row.errors.values().map(String::as_str).collect();
         assert_eq!(

@@ -9,9 +9,7 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use raft_store::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use raft_store::state::{Chains, KeyRole, SignatureMode};
-use tezos::{
-    ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round,
-};
+use tezos::{ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round};
 
 use super::super::args::{KeyRef, PolicyArgs};
 use super::super::{output, with_node};
@@ -52,11 +50,7 @@ pub(in crate::commands) struct Args {
     /// `dynamodb:PATH`, each a file or a directory, or `quorate:FILE`, a backup. By hand: `CHAIN=LEVEL` for a whole level, `CHAIN=LEVEL/ROUND`, or
     /// `KIND:CHAIN=LEVEL`. The highest watermark counts. Without `--chain`, the key may sign on the
     /// chains of these watermarks
-    #[arg(
-        long = "watermarks",
-        alias = "import",
-        value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]"
-    )]
+    #[arg(long = "watermarks", alias = "import", value_name = "SIGNER:PATH|[KIND:]CHAIN=LEVEL[/ROUND]")]
     watermarks: Vec<WatermarkSource>,
     /// Address of the old signer, http://... or tcp://..., to check that it is off. The usual ports of this
     /// machine are always checked
@@ -85,8 +79,7 @@ pub(in crate::commands) const MARGIN: u32 = 30;
 pub(super) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), ExitError> {
     let (chain, head) = node.head().await?;
     let first = head.get().checked_add(MARGIN).and_then(Level::new);
-    let first_level =
-        first.ok_or_else(|| ExitError::failed(format!("no level is {MARGIN} above {head}")))?;
+    let first_level = first.ok_or_else(|| ExitError::failed(format!("no level is {MARGIN} above {head}")))?;
     Ok((chain, first_level))
 }
 
@@ -95,10 +88,7 @@ impl Args {
         with_node(file, async |node| {
             let reports = node.keys().await?;
             let mut enrollments = self.enrollments(&reports).await?;
-            let keys: Vec<_> = enrollments
-                .iter()
-                .map(|one| one.public_key.hash())
-                .collect();
+            let keys: Vec<_> = enrollments.iter().map(|one| one.public_key.hash()).collect();
             // Importing the same watermarks again is not an error (R42).
             enrollments.retain(|wanted| {
                 let enrolled = reports.enrolled(wanted.public_key.hash());
@@ -127,11 +117,7 @@ impl Args {
                 several => output::line(&format!("done: {} keys are enrolled", several.len())),
             }
             for key in &enrollments {
-                if let Some(command) = voting_command(
-                    key.public_key.hash(),
-                    key.policy.role,
-                    &key.policy.operations,
-                ) {
+                if let Some(command) = voting_command(key.public_key.hash(), key.policy.role, &key.policy.operations) {
                     output::note(&format!("to let this key vote and stake, run `{command}`"));
                 }
             }
@@ -146,9 +132,7 @@ impl Args {
     /// Returns the keys of the arguments, the companion key last.
     fn public_keys(&self, reports: &KeyReports) -> Result<Vec<PublicKey>, ExitError> {
         let keys = self.keys.iter().chain(&self.companion);
-        let keys: Vec<_> = keys
-            .map(|key| key.find(reports))
-            .collect::<Result<_, _>>()?;
+        let keys: Vec<_> = keys.map(|key| key.find(reports)).collect::<Result<_, _>>()?;
         let different: BTreeSet<_> = keys.iter().map(PublicKey::hash).collect();
         let tz4 = keys.iter().filter(|key| key.curve() == Curve::Bls12_381);
         let what = if different.len() < keys.len() {
@@ -171,9 +155,7 @@ impl Args {
         if let Some(head) = &self.head {
             let (chain, first) = first_level(head).await?;
             let head = first.get().saturating_sub(MARGIN);
-            output::note(&format!(
-                "{chain} is at level {head}; the key may sign from {MARGIN} levels above it"
-            ));
+            output::note(&format!("{chain} is at level {head}; the key may sign from {MARGIN} levels above it"));
             policy.chains.push((chain, first));
         }
         let mut policy = policy.edit();
@@ -183,11 +165,7 @@ impl Args {
         check_found(&gathered.not_found, companion)?;
         gathered.lines.iter().for_each(|line| output::note(line));
         if policy.authorized_keys.is_none() {
-            for file in self
-                .watermarks
-                .iter()
-                .filter_map(WatermarkSource::authorized_keys)
-            {
+            for file in self.watermarks.iter().filter_map(WatermarkSource::authorized_keys) {
                 output::note(&format!(
                     "WARNING: the old signer has authorized keys, but here everybody who reaches a node could ask for \
                      signatures; add `--authorized-keys-file {}`",
@@ -208,12 +186,8 @@ impl Args {
             };
             if reports.is_shared(public_key.hash()) {
                 policy.role.get_or_insert(KeyRole::Consensus);
-                policy
-                    .signatures
-                    .get_or_insert(SignatureMode::Deterministic);
-                policy
-                    .authorized_keys
-                    .get_or_insert_with(|| reports.bakers.clone());
+                policy.signatures.get_or_insert(SignatureMode::Deterministic);
+                policy.authorized_keys.get_or_insert_with(|| reports.bakers.clone());
             }
             let enrolled = reports.enrolled(public_key.hash());
             let generation = enrolled.map_or(0, |enrolled| enrolled.generation);
@@ -227,12 +201,7 @@ impl Args {
     }
 
     /// Checks the steps, shows them, and asks the operator.
-    async fn confirm(
-        &self,
-        node: &AdminClient,
-        now: &KeyReports,
-        steps: &[Step],
-    ) -> Result<(), ExitError> {
+    async fn confirm(&self, node: &AdminClient, now: &KeyReports, steps: &[Step]) -> Result<(), ExitError> {
         let question = match steps {
             [] => return Ok(()),
             [_] => "Enroll this key? No other signer may sign with it.",
@@ -259,10 +228,7 @@ impl Args {
 
 /// Checks that the files have watermarks of every key. Those of another key say nothing about it, except that a
 /// companion key signs only after its consensus key.
-fn check_found(
-    not_found: &[PublicKeyHash],
-    companion: Option<&PublicKeyHash>,
-) -> Result<(), ExitError> {
+fn check_found(not_found: &[PublicKeyHash], companion: Option<&PublicKeyHash>) -> Result<(), ExitError> {
     match not_found.iter().find(|key| Some(*key) != companion) {
         None => Ok(()),
         Some(key) => Err(ExitError::failed(format!(
@@ -278,26 +244,14 @@ pub(in crate::commands) fn voting_command(
     role: KeyRole,
     allowed: &BTreeSet<OperationName>,
 ) -> Option<String> {
-    use OperationName::{
-        Ballot, FinalizeUnstake, Proposals, SetDelegateParameters, Stake, Unstake,
-    };
+    use OperationName::{Ballot, FinalizeUnstake, Proposals, SetDelegateParameters, Stake, Unstake};
     let mut operations = allowed.clone();
     if role != KeyRole::Baker || operations.contains(&Ballot) {
         return None;
     }
-    operations.extend([
-        Ballot,
-        Proposals,
-        Stake,
-        Unstake,
-        FinalizeUnstake,
-        SetDelegateParameters,
-    ]);
+    operations.extend([Ballot, Proposals, Stake, Unstake, FinalizeUnstake, SetDelegateParameters]);
     let names: Vec<_> = operations.iter().map(ToString::to_string).collect();
-    Some(format!(
-        "quorate key edit {key} --operation {} --ballot yay,nay,pass",
-        names.join(",")
-    ))
+    Some(format!("quorate key edit {key} --operation {} --ballot yay,nay,pass", names.join(",")))
 }
 
 /// Returns the chains of the options, or those of the imports.
@@ -318,9 +272,7 @@ fn chains(given: Option<Chains>, imports: &[ImportedWatermark]) -> Result<Chains
 fn is_unchanged(enrolled: &KeyPolicyReport, wanted: &Enrollment) -> bool {
     let is_covered = |import: &ImportedWatermark| {
         let imported = LevelRound::new(import.level, import.round.unwrap_or(Round::MAX));
-        let mut kinds = Kind::ALL
-            .iter()
-            .filter(|kind| import.kind.is_none_or(|one| one == **kind));
+        let mut kinds = Kind::ALL.iter().filter(|kind| import.kind.is_none_or(|one| one == **kind));
         kinds.all(|kind| {
             enrolled.watermarks.iter().any(|watermark| {
                 (watermark.chain, watermark.kind) == (import.chain, *kind)

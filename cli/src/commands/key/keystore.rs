@@ -95,9 +95,7 @@ impl StoredKey {
                     output::note(&format!("warning of the running node: {problem}"));
                 }
             }
-            Err(error) => output::note(&format!(
-                "the key is stored, but the running node did not load it: {error}"
-            )),
+            Err(error) => output::note(&format!("the key is stored, but the running node did not load it: {error}")),
         }
         Ok(())
     }

@@ -42,11 +42,7 @@ fn print(report: &KeyReport, has_rival: bool) {
         (None, false) => "no secret key on this node".to_owned(),
     };
     let Some(enrolled) = &report.enrolled else {
-        let next = if has_rival {
-            ""
-        } else {
-            "; run `quorate key enroll`"
-        };
+        let next = if has_rival { "" } else { "; run `quorate key enroll`" };
         output::line(&format!("  not enrolled, {secret}{next}"));
         return;
     };
@@ -57,9 +53,7 @@ fn print(report: &KeyReport, has_rival: bool) {
     let generation = enrolled.generation;
     output::line(&format!("  {state}, {secret}, generation {generation}"));
     if !enrolled.enabled && !has_rival {
-        output::line(&format!(
-            "  next: `quorate key enable {hash}` signs with it again, if no other signer has it"
-        ));
+        output::line(&format!("  next: `quorate key enable {hash}` signs with it again, if no other signer has it"));
     }
     for line in describe::policy(&enrolled.policy) {
         output::line(&line);
@@ -82,13 +76,7 @@ fn describe_shares(holding: &Holding) -> String {
 }
 
 fn format_watermark(watermark: &WatermarkReport) -> String {
-    let WatermarkReport {
-        chain,
-        kind,
-        level,
-        round,
-        ..
-    } = watermark;
+    let WatermarkReport { chain, kind, level, round, .. } = watermark;
     let state = match (watermark.closed, &watermark.signature) {
         (true, _) => "closed",
         (false, Some(_)) => "signed",

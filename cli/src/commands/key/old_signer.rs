@@ -60,8 +60,7 @@ impl FromStr for OldSigner {
             ("tcp", address) if address.contains(':') => format!("http://{address}").parse().ok(),
             _ => None,
         };
-        url.map(Self::Port)
-            .ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
+        url.map(Self::Port).ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
     }
 }
 
@@ -87,9 +86,7 @@ pub(in crate::commands) async fn check_off(
     keys: &[PublicKeyHash],
     now: &KeyReports,
 ) -> Result<(), ExitError> {
-    let usual = USUAL
-        .iter()
-        .flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
+    let usual = USUAL.iter().flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
     let bound = tables.iter().flatten().flat_map(|table| table.lines());
     let bound = bound.filter_map(usual_listener);
@@ -106,9 +103,7 @@ pub(in crate::commands) async fn check_off(
             ),
             // Any program may use one of the usual ports.
             Err(why) if !named.contains(signer) => {
-                output::note(&format!(
-                    "warning: {signer} {why}; if that is your old signer, stop it"
-                ));
+                output::note(&format!("warning: {signer} {why}; if that is your old signer, stop it"));
                 continue;
             }
             Err(why) => format!(
@@ -130,9 +125,7 @@ fn usual_listener(line: &str) -> Option<SocketAddr> {
     // Linux prints each four bytes as a number of this machine.
     let printed = hex::decode(ip).ok()?;
     let words = printed.as_chunks::<4>().0.iter();
-    let bytes: Vec<u8> = words
-        .flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes())
-        .collect();
+    let bytes: Vec<u8> = words.flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes()).collect();
     let ip = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
     let ip = ip.or_else(|_long| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from));
     let ip = ip.ok()?.to_canonical();
@@ -142,11 +135,7 @@ fn usual_listener(line: &str) -> Option<SocketAddr> {
 
 impl OldSigner {
     /// Returns a key that this signer has. The error says why that is unclear.
-    async fn find(
-        &self,
-        keys: &[PublicKeyHash],
-        now: &KeyReports,
-    ) -> Result<Option<PublicKeyHash>, String> {
+    async fn find(&self, keys: &[PublicKeyHash], now: &KeyReports) -> Result<Option<PublicKeyHash>, String> {
         let silent = |_elapsed| "does not answer".to_owned();
         if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
             return Ok(None);
@@ -197,8 +186,7 @@ impl OldSigner {
                 return ask_socket(UnixStream::connect(path).await.ok()?, key).await;
             }
         };
-        let socket =
-            async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
+        let socket = async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
         tokio::select! {
             Some((status, body)) = ask_http(url, key) => match status.as_u16() {
                 200 => Some(body.contains("public_key")),
@@ -223,11 +211,7 @@ impl OldSigner {
 async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, String)> {
     // The answer can only refuse an enrollment, so any certificate will do.
     let http = http_client::https_builder().danger_accept_invalid_certs(true);
-    let http = http
-        .redirect(Policy::none())
-        .timeout(PATIENCE)
-        .build()
-        .ok()?;
+    let http = http.redirect(Policy::none()).timeout(PATIENCE).build().ok()?;
     let base = url.as_str().trim_end_matches('/');
     let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
     let status = answer.status();
@@ -238,10 +222,7 @@ async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, Stri
 
 /// Asks for a public key in octez's socket protocol: a length, the tag of the request, and the hash. After its
 /// length, the answer has 0 for a key and 1 for an error.
-async fn ask_socket(
-    mut signer: impl AsyncRead + AsyncWrite + Unpin,
-    key: PublicKeyHash,
-) -> Option<bool> {
+async fn ask_socket(mut signer: impl AsyncRead + AsyncWrite + Unpin, key: PublicKeyHash) -> Option<bool> {
     let request = [&[0, 22, 1], key.to_bytes().as_slice()].concat();
     signer.write_all(&request).await.ok()?;
     let mut answer = [0; 3];
@@ -256,11 +237,7 @@ mod tests {
     fn a_signer_at_another_address_of_this_machine_is_found() {
         for (local, state, expected) in [
             ("0109090A:1A4C", "0A", Some("10.9.9.1:6732")),
-            (
-                "000000FD000000000000000001000000:1E34",
-                "0A",
-                Some("[fd00::1]:7732"),
-            ),
+            ("000000FD000000000000000001000000:1E34", "0A", Some("[fd00::1]:7732")),
             ("0109090A:1A4C", "01", None),
             ("0109090A:0016", "0A", None),
             ("00000000:1A4C", "0A", None),

@@ -40,14 +40,8 @@ impl Seal {
                 keystores.find(|keystore| matches!(keystore, KeystoreConfig::Sealed { .. }))
             }
         };
-        let Some(KeystoreConfig::Sealed {
-            dir,
-            token: source,
-            sealing_key,
-        }) = keystore
-        else {
-            let what =
-                "the configuration has no such [[keystore]] with backend = \"sealed\"; add one";
+        let Some(KeystoreConfig::Sealed { dir, token: source, sealing_key }) = keystore else {
+            let what = "the configuration has no such [[keystore]] with backend = \"sealed\"; add one";
             return Err(ExitError::new(Exit::Config, what));
         };
         check_exists(dir)?;
@@ -56,17 +50,13 @@ impl Seal {
             Input::Share(share) => {
                 share_import::check(&config, dir, &share)?;
                 let secret = self.secret.decrypt_share(&share, None)?;
-                let sealed = with_token(&config, source, async |token| {
-                    seal(dir, token, sealing_key, &secret).await
-                })?;
+                let sealed = with_token(&config, source, async |token| seal(dir, token, sealing_key, &secret).await)?;
                 let share = (*share, Locked::Sealed(sealed));
                 return share_import::store(&config, dir, share, None, self.json);
             }
         };
         share_import::check_not_shared(&config, &secret)?;
-        with_token(&config, source, async |token| {
-            store(dir, token, sealing_key, &secret).await
-        })?;
+        with_token(&config, source, async |token| store(dir, token, sealing_key, &secret).await)?;
         let public_key = secret.public_key();
         let path = sealed::path(dir, &public_key.hash());
         let next = format!(
@@ -74,19 +64,13 @@ impl Seal {
              then run `quorate key enroll`",
             path.display()
         );
-        StoredKey::new(public_key, Some(path), &KeyName::default())
-            .report(&config, &next, self.json)
+        StoredKey::new(public_key, Some(path), &KeyName::default()).report(&config, &next, self.json)
     }
 }
 
 /// Writes the sealed file only after the HSM has opened it. It replaces an older file of the same
 /// key only if that opens too.
-async fn store(
-    dir: &Path,
-    token: &mut Ceremony,
-    sealing_key: &str,
-    secret: &SecretKey,
-) -> Result<(), ExitError> {
+async fn store(dir: &Path, token: &mut Ceremony, sealing_key: &str, secret: &SecretKey) -> Result<(), ExitError> {
     let path = sealed::path(dir, &secret.public_key().hash());
     if path.exists() {
         let old = Sealed::read(&path)?;
@@ -102,11 +86,8 @@ async fn store(
         })?;
     }
     let sealed = seal(dir, token, sealing_key, secret).await?;
-    let write_error =
-        |what: String| ExitError::io(format!("cannot write to {}: {what}", dir.display()));
-    sealed
-        .write(dir)
-        .map_err(|error| write_error(error.to_string()))?;
+    let write_error = |what: String| ExitError::io(format!("cannot write to {}: {what}", dir.display()));
+    sealed.write(dir).map_err(|error| write_error(error.to_string()))?;
     match Sealed::read(&path)? == sealed {
         true => Ok(()),
         false => Err(write_error("the file has other content".to_owned())),
@@ -114,19 +95,13 @@ async fn store(
 }
 
 /// Seals a secret, and checks that the HSM can open it again.
-async fn seal(
-    dir: &Path,
-    token: &mut Ceremony,
-    sealing_key: &str,
-    secret: &SecretKey,
-) -> Result<Sealed, ExitError> {
+async fn seal(dir: &Path, token: &mut Ceremony, sealing_key: &str, secret: &SecretKey) -> Result<Sealed, ExitError> {
     prepare_sealing_key(dir, token, sealing_key).await?;
     let sealed = Sealed::seal(token, sealing_key, secret).await?;
     let opened = sealed.unseal(token).await;
     opened.map_err(|error| {
         let ExitError { exit, what } = error.into();
-        let what =
-            format!("the HSM did not open what it has just sealed ({what}); nothing was written");
+        let what = format!("the HSM did not open what it has just sealed ({what}); nothing was written");
         ExitError::new(exit, what)
     })?;
     Ok(sealed)
@@ -134,11 +109,7 @@ async fn seal(
 
 /// Creates the sealing key at its first use. If files exist that it has sealed, this is not the
 /// first use: the HSM is the wrong one, or was wiped.
-async fn prepare_sealing_key(
-    dir: &Path,
-    token: &mut Ceremony,
-    label: &str,
-) -> Result<(), ExitError> {
+async fn prepare_sealing_key(dir: &Path, token: &mut Ceremony, label: &str) -> Result<(), ExitError> {
     let name = token.token().label.clone();
     if token.sealing_mechanism(label).await?.is_some() {
         return Ok(());

@@ -71,9 +71,7 @@ impl Import {
         if let KeystoreConfig::Pkcs11(source) = keystore {
             let secret = self.secret.read(None)?;
             let name = self.name.key_name();
-            let key = with_token(&config, source, async |token| {
-                Ok(token.import(&secret, &name).await?)
-            })?;
+            let key = with_token(&config, source, async |token| Ok(token.import(&secret, &name).await?))?;
             let next = "import it on the other nodes too, then destroy the file";
             return token::report(&config, source, &key, next, self.json);
         }
@@ -105,9 +103,7 @@ fn key_files<'a>(
         KeystoreConfig::File { dir, password } if name.key_name().is_empty() && !copyable => {
             return Ok((dir, password));
         }
-        KeystoreConfig::Sealed { .. } => {
-            "this [[keystore]] is for sealed files; run `quorate key seal` on each node"
-        }
+        KeystoreConfig::Sealed { .. } => "this [[keystore]] is for sealed files; run `quorate key seal` on each node",
         KeystoreConfig::File { .. } | KeystoreConfig::Pkcs11(_) => {
             "--label, --id and --copyable are for HSMs; choose one with `--keystore`"
         }
@@ -125,9 +121,7 @@ fn write(
     json: bool,
 ) -> Result<(), ExitError> {
     check_exists(dir)?;
-    let encrypted = secret
-        .encrypt(password.read()?.as_bytes())
-        .map_err(ExitError::io)?;
+    let encrypted = secret.encrypt(password.read()?.as_bytes()).map_err(ExitError::io)?;
     let public_key = secret.public_key();
     let path = file::write(dir, public_key, &encrypted)
         .map_err(|error| ExitError::io(format!("cannot write to {}: {error}", dir.display())))?;
@@ -151,9 +145,6 @@ fn write(
 pub(super) fn check_exists(dir: &Path) -> Result<(), ExitError> {
     match dir.is_dir() {
         true => Ok(()),
-        false => Err(ExitError::new(
-            Exit::Identity,
-            format!("{} does not exist; run `quorate init`", dir.display()),
-        )),
+        false => Err(ExitError::new(Exit::Identity, format!("{} does not exist; run `quorate init`", dir.display()))),
     }
 }

@@ -56,17 +56,8 @@ pub(super) enum Input {
 
 impl SecretInput {
     /// Creates it for a command with other options.
-    pub(super) fn of(
-        file: Option<PathBuf>,
-        name: Option<String>,
-        password_file: Option<PathBuf>,
-    ) -> Self {
-        Self {
-            file,
-            octez_name: name,
-            password_file,
-            ..Self::default()
-        }
+    pub(super) fn of(file: Option<PathBuf>, name: Option<String>, password_file: Option<PathBuf>) -> Self {
+        Self { file, octez_name: name, password_file, ..Self::default() }
     }
 
     pub(super) fn file(&self) -> Option<&Path> {
@@ -75,13 +66,8 @@ impl SecretInput {
 
     /// Returns the password in the first line of the password file, if there is one.
     pub(super) fn first_password(&self) -> Result<Option<Password>, ExitError> {
-        let file = self
-            .password_file
-            .as_ref()
-            .zip(self.opened.password_file.as_ref());
-        let passwords = file
-            .map(|(path, file)| read_passwords(path, file))
-            .transpose()?;
+        let file = self.password_file.as_ref().zip(self.opened.password_file.as_ref());
+        let passwords = file.map(|(path, file)| read_passwords(path, file)).transpose()?;
         Ok(passwords.into_iter().flatten().next())
     }
 
@@ -93,11 +79,7 @@ impl SecretInput {
         let open = |path: &PathBuf| {
             let file = File::open(path);
             file.map_err(|error| {
-                ExitError::io(format!(
-                    "cannot read {}: {}",
-                    path.display(),
-                    input::with_advice(&error)
-                ))
+                ExitError::io(format!("cannot read {}: {}", path.display(), input::with_advice(&error)))
             })
         };
         if let Some(dir) = self.file.as_mut().filter(|path| path.is_dir()) {
@@ -136,8 +118,7 @@ impl SecretInput {
         own: Option<&PasswordSource>,
     ) -> Result<SecretKey, ExitError> {
         let Locked::Encrypted(encrypted) = &share.secret else {
-            let what =
-                "this share is sealed by an HSM; use the file that `quorate key split` has written";
+            let what = "this share is sealed by an HSM; use the file that `quorate key split` has written";
             return Err(ExitError::failed(what));
         };
         let secret = self.decrypt(encrypted, own, "this share")?;
@@ -175,29 +156,20 @@ impl SecretInput {
             };
             match secret.public_key().hash() {
                 found if found == key => Ok(secret),
-                other => Err(ExitError::failed(format!(
-                    "This is the key of {other}.\nYour baker signs with {key}."
-                ))),
+                other => Err(ExitError::failed(format!("This is the key of {other}.\nYour baker signs with {key}."))),
             }
         };
         let names = secret_text::names(text);
         if name.is_some() || names.len() < 2 {
             return open(secret_text::find(text, name));
         }
-        let mut all: Vec<_> = names
-            .iter()
-            .map(|name| (name, secret_text::find(text, Some(name))))
-            .collect();
+        let mut all: Vec<_> = names.iter().map(|name| (name, secret_text::find(text, Some(name)))).collect();
         all.sort_by_key(|(_, secret)| matches!(secret, Ok(Secret::Encrypted(_))));
-        let mut error = ExitError::failed(format!(
-            "It is none of these keys.\nYour baker signs with {key}."
-        ));
+        let mut error = ExitError::failed(format!("It is none of these keys.\nYour baker signs with {key}."));
         for (name, secret) in all {
             match &secret {
                 Ok(Secret::Encrypted(other)) if other.curve() != key.curve() => continue,
-                Ok(Secret::Encrypted(_)) => {
-                    output::note(&format!("  The key {name:?} is encrypted."))
-                }
+                Ok(Secret::Encrypted(_)) => output::note(&format!("  The key {name:?} is encrypted.")),
                 Ok(Secret::Plain(_)) | Err(_) => {}
             }
             match open(secret) {
@@ -217,8 +189,7 @@ impl SecretInput {
             }
             _ if io::stdin().is_terminal() => {
                 let question = "paste the secret key (it stays hidden), then press Enter: ";
-                return pasted(question, false)
-                    .map_err(|error| format!("the terminal cannot be read: {error}"));
+                return pasted(question, false).map_err(|error| format!("the terminal cannot be read: {error}"));
             }
             _ => {
                 let bytes = input::bytes(io::stdin(), SECRET_BYTES_MAX);
@@ -263,10 +234,7 @@ impl SecretInput {
             let tried = passwords.iter().skip(1);
             let unseen = tried.filter_map(Password::unseen).next();
             let next = match (&self.password_file, unseen) {
-                (Some(path), None) => format!(
-                    "correct the password in {}, and save it as UTF-8",
-                    path.display()
-                ),
+                (Some(path), None) => format!("correct the password in {}, and save it as UTF-8", path.display()),
                 (Some(path), Some(what)) => {
                     format!("a password in {} has {what}; remove that", path.display())
                 }
@@ -276,9 +244,7 @@ impl SecretInput {
                 (None, _) => "use `--password-file` or `--ask-password`".to_owned(),
             };
             let what = match self.password_file {
-                None if tries == 0 => {
-                    "the secret key is encrypted, and needs its own password".to_owned()
-                }
+                None if tries == 0 => "the secret key is encrypted, and needs its own password".to_owned(),
                 _ => error.to_string(),
             };
             ExitError::new(Exit::Password, format!("{what}; {next}"))
@@ -287,9 +253,7 @@ impl SecretInput {
 }
 
 fn damaged_share(what: impl std::fmt::Display) -> ExitError {
-    ExitError::failed(format!(
-        "this share is damaged: {what}; copy its file again"
-    ))
+    ExitError::failed(format!("this share is damaged: {what}; copy its file again"))
 }
 
 /// Returns whether a `secret_keys` has the secret key with this name, and not the address of a signer.
@@ -298,10 +262,7 @@ pub(in crate::commands) fn has(text: &str, name: &str) -> bool {
 }
 
 /// Reads all lines of a pasted key. The shell would show the rest, and keep it in its history.
-pub(in crate::commands) fn pasted(
-    mut question: &str,
-    may_be_empty: bool,
-) -> io::Result<Zeroizing<String>> {
+pub(in crate::commands) fn pasted(mut question: &str, may_be_empty: bool) -> io::Result<Zeroizing<String>> {
     let mut text = Zeroizing::new(String::with_capacity(SECRET_BYTES_MAX));
     loop {
         let line = Zeroizing::new(rpassword::prompt_password(question)?);
@@ -314,10 +275,7 @@ pub(in crate::commands) fn pasted(
 }
 
 /// Tries several passwords. Returns the last error.
-fn open_with(
-    encrypted: &EncryptedSecretKey,
-    passwords: &[Password],
-) -> Result<SecretKey, DecryptError> {
+fn open_with(encrypted: &EncryptedSecretKey, passwords: &[Password]) -> Result<SecretKey, DecryptError> {
     let mut opened = Err(DecryptError::Password(encrypted.curve()));
     for password in passwords {
         if opened.is_err() {

@@ -39,16 +39,10 @@ pub(super) fn check(config: &Config, dir: &Path, share: &ShareFile) -> Result<()
         return Err(other_node(me));
     }
     // No id is used twice, and a higher one may be that of the next node.
-    let is_removed = |id: &&u64| {
-        nodes.iter().all(|node| node.id != **id) && nodes.iter().any(|node| node.id > **id)
-    };
+    let is_removed = |id: &&u64| nodes.iter().all(|node| node.id != **id) && nodes.iter().any(|node| node.id > **id);
     let removed = share.sharing.holders().iter().find(is_removed);
-    let enrolled = reports
-        .as_ref()
-        .ok()
-        .and_then(|reports| reports.enrolled(key));
-    let signs_more =
-        |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
+    let enrolled = reports.as_ref().ok().and_then(|reports| reports.enrolled(key));
+    let signs_more = |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
     if enrolled.is_some_and(|enrolled| signs_more(&enrolled.policy)) {
         output::note(&format!(
             "WARNING: a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or \
@@ -69,9 +63,9 @@ pub(super) fn check(config: &Config, dir: &Path, share: &ShareFile) -> Result<()
                 "this is an old share: it fits that of node {removed}, which was removed; delete all files of that split"
             ),
             // Nothing would say which of them is the newer one.
-            _ if !is_same_split && path.parent() != Some(dir) => format!(
-                "{shown} is an earlier share of this key; store the new one in the same keystore"
-            ),
+            _ if !is_same_split && path.parent() != Some(dir) => {
+                format!("{shown} is an earlier share of this key; store the new one in the same keystore")
+            }
             Some(_) | None => continue,
         };
         return Err(ExitError::failed(what));
@@ -83,8 +77,7 @@ pub(super) fn check(config: &Config, dir: &Path, share: &ShareFile) -> Result<()
 pub(super) fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<(), ExitError> {
     let key = secret.public_key().hash();
     let mut dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let has_it =
-        |dir: &Path| dir.join(format!("{key}.key")).exists() || sealed::path(dir, &key).exists();
+    let has_it = |dir: &Path| dir.join(format!("{key}.key")).exists() || sealed::path(dir, &key).exists();
     if key.curve() != Curve::Bls12_381 || dirs.any(has_it) {
         return Ok(());
     }
@@ -116,8 +109,7 @@ pub(super) fn store(
 ) -> Result<(), ExitError> {
     let share = ShareFile { secret, ..share };
     let path = share.store(dir, source)?;
-    let is_new_password =
-        source.is_some_and(|it| it.canonicalize().ok() == path.canonicalize().ok());
+    let is_new_password = source.is_some_and(|it| it.canonicalize().ok() == path.canonicalize().ok());
     let next = match is_new_password {
         true => "it now has the password of this keystore".to_owned(),
         false => format!(
@@ -132,6 +124,5 @@ pub(super) fn store(
         path.display(),
         ShareReport::new(&share.sharing, share.holder),
     );
-    StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default())
-        .report(config, &next, json)
+    StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default()).report(config, &next, json)
 }

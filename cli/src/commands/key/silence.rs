@@ -45,11 +45,7 @@ impl Silence {
     ///
     /// # Errors
     /// Returns an error if `head` or the node does not answer.
-    pub(super) async fn find(
-        file: &Path,
-        node: &AdminClient,
-        head: Option<&OctezNode>,
-    ) -> Result<Self, ExitError> {
+    pub(super) async fn find(file: &Path, node: &AdminClient, head: Option<&OctezNode>) -> Result<Self, ExitError> {
         let ask = async |octez_node| {
             let answer = first_level(octez_node).await;
             answer.map(|(_, first)| first).map_err(|it| it.problem())
@@ -92,24 +88,22 @@ impl Silence {
         });
         let stopped = self.stopped.get(&key);
         if let Some(chain) = stopped.filter(|it| silent.is_err() || self.chain != Some(**it)) {
-            let why = silent
-                .err()
-                .unwrap_or_else(|| "the octez-node is on another chain".to_owned());
+            let why = silent.err().unwrap_or_else(|| "the octez-node is on another chain".to_owned());
             return Err(ExitError::failed(format!(
                 "another signer has used {key}, so it must first stay silent on {chain}, but {why}. Start the \
                  octez-node, or run `quorate key enable {key} --head {chain}=URL` with another one\nnothing was changed"
             )));
         }
         Ok(match (silent, &self.unwatched) {
-            (Ok(first), None) => format!(
-                "{key} stays silent until level {first}. If another signer still uses it, it is disabled again"
-            ),
-            (Ok(first), Some(why)) => format!(
-                "warning: {key} stays silent until level {first}, but another signer would not be seen: {why}"
-            ),
-            (Err(why), _) => format!(
-                "warning: {key} signs immediately, without first looking for another signer: {why}"
-            ),
+            (Ok(first), None) => {
+                format!("{key} stays silent until level {first}. If another signer still uses it, it is disabled again")
+            }
+            (Ok(first), Some(why)) => {
+                format!("warning: {key} stays silent until level {first}, but another signer would not be seen: {why}")
+            }
+            (Err(why), _) => {
+                format!("warning: {key} signs immediately, without first looking for another signer: {why}")
+            }
         })
     }
 
@@ -120,29 +114,18 @@ impl Silence {
         let Chains::Listed(levels) = chains else {
             return None;
         };
-        *levels
-            .get_mut(&self.chain?)
-            .filter(|level| **level < head)? = head;
-        Some(format!(
-            "{key} gets the first level {head}, because the chain has passed the one in the file"
-        ))
+        *levels.get_mut(&self.chain?).filter(|level| **level < head)? = head;
+        Some(format!("{key} gets the first level {head}, because the chain has passed the one in the file"))
     }
 
     /// Keeps the first level that a key has, as far as it is one of the silent levels or before them. Returns
     /// what to tell the operator.
-    pub(super) fn keep(
-        &self,
-        key: PublicKeyHash,
-        now: &KeyPolicyReport,
-        chains: &mut Chains,
-    ) -> Option<String> {
+    pub(super) fn keep(&self, key: PublicKeyHash, now: &KeyPolicyReport, chains: &mut Chains) -> Option<String> {
         let has = now.policy.chains.first_level(self.chain?)?;
         let lowest = self.first.as_ref().map_or(has, |first| has.min(*first));
         let level = self.level(now, chains).filter(|level| **level < lowest)?;
         *level = lowest;
-        Some(format!(
-            "{key} gets or keeps the first level {lowest}; `quorate key edit` can lower it further"
-        ))
+        Some(format!("{key} gets or keeps the first level {lowest}; `quorate key edit` can lower it further"))
     }
 
     /// Returns the first level on the chain of the octez-node.

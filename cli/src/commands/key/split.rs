@@ -77,18 +77,11 @@ impl Split {
     pub(super) fn run(self) -> Result<(), ExitError> {
         let (holders, threshold) = self.holders()?;
         check_empty(&self.out)?;
-        let mut input = SecretInput::of(
-            self.key.clone(),
-            self.name.clone(),
-            self.password_file.clone(),
-        );
+        let mut input = SecretInput::of(self.key.clone(), self.name.clone(), self.password_file.clone());
         input.open()?;
         let (key, password) = match self.key {
             Some(_) => (input.read(None)?, None),
-            None => (
-                SecretKey::generate(Curve::Bls12_381).map_err(ExitError::io)?,
-                Some(new_password(&input)?),
-            ),
+            None => (SecretKey::generate(Curve::Bls12_381).map_err(ExitError::io)?, Some(new_password(&input)?)),
         };
         let (sharing, secrets) = Sharing::split(&key, threshold, &holders).map_err(invalid)?;
         let public_key = key.public_key();
@@ -98,9 +91,7 @@ impl Split {
         // First, because shares without it could not be made again.
         let whole = password.map(|password| write_whole(&self.out, &key, &password));
         let whole_key_file = whole.transpose()?;
-        let shares = secrets
-            .iter()
-            .map(|(node, secret)| write_share(&self.out, (&sharing, &proof), *node, secret));
+        let shares = secrets.iter().map(|(node, secret)| write_share(&self.out, (&sharing, &proof), *node, secret));
         let made = Made {
             public_key_hash: public_key.hash(),
             public_key: public_key.clone(),
@@ -123,9 +114,7 @@ impl Split {
         let threshold = self.threshold.unwrap_or_else(|| holders.len().div_ceil(2));
         let what = match (holders.len(), threshold) {
             (count, _) if count < self.nodes.len() => "a node is named twice; name each one once",
-            _ if holders.contains(&0) => {
-                "the ids of nodes start with 1; see `quorate cluster status`"
-            }
+            _ if holders.contains(&0) => "the ids of nodes start with 1; see `quorate cluster status`",
             (3, 2) | (5, 3 | 4) => return Ok((holders, threshold)),
             (3 | 5, _) => {
                 "the threshold must be a majority that lets one node fail; use 2 of three nodes, or 3 or 4 of five"
@@ -136,20 +125,12 @@ impl Split {
     }
 
     fn print(&self, made: &Made, sharing: &Sharing) {
-        let Made {
-            public_key,
-            proof_of_possession: proof,
-            ..
-        } = made;
+        let Made { public_key, proof_of_possession: proof, .. } = made;
         output::line(&format!("{}  {public_key}", made.public_key_hash));
         output::line(&ShareReport::new(sharing, 0).to_string());
         output::line(&format!("proof of possession: {proof}"));
         for share in &made.shares {
-            output::line(&format!(
-                "{}  password: {}",
-                share.file.display(),
-                share.password
-            ));
+            output::line(&format!("{}  password: {}", share.file.display(), share.password));
         }
         output::note(
             "\nWrite down these passwords. Give each node its own file and password, and no other. There, run:\n\n    \
@@ -160,9 +141,11 @@ impl Split {
                 "This is a new key. {} has all of it, under your password. Keep it offline: you need it to replace a node.\n",
                 file.display()
             ),
-            None => "Keep the whole key offline: you need it to replace a node. When all nodes have their shares, run\n\
+            None => {
+                "Keep the whole key offline: you need it to replace a node. When all nodes have their shares, run\n\
                      `quorate key check`. It deletes old shares, and says what else is left to do.\n"
-                .to_owned(),
+                    .to_owned()
+            }
         });
         let role = match self.role {
             None if self.key.is_some() => return,
@@ -190,10 +173,9 @@ fn node_id(text: &str) -> Result<u64, &'static str> {
 fn invalid(error: SharingError) -> ExitError {
     match error {
         SharingError::Randomness(_) => ExitError::io(error),
-        SharingError::Curve | SharingError::Holders | SharingError::Threshold => ExitError::new(
-            Exit::Config,
-            format!("{error}; leave out `--key` to create one"),
-        ),
+        SharingError::Curve | SharingError::Holders | SharingError::Threshold => {
+            ExitError::new(Exit::Config, format!("{error}; leave out `--key` to create one"))
+        }
     }
 }
 
@@ -205,10 +187,7 @@ fn check_empty(dir: &Path) -> Result<(), ExitError> {
         Err(error) => Err(ExitError::io(disk::at(dir, error))),
         Ok(Some(_)) => Err(ExitError::new(
             Exit::Config,
-            format!(
-                "{} is not empty; name a new directory with `--out`",
-                dir.display()
-            ),
+            format!("{} is not empty; name a new directory with `--out`", dir.display()),
         )),
     }
 }
@@ -218,26 +197,19 @@ fn new_password(input: &SecretInput) -> Result<Password, ExitError> {
         return Ok(password);
     }
     if !io::stdin().is_terminal() {
-        let what =
-            "the whole key needs a password, and there is no terminal; use `--password-file`";
+        let what = "the whole key needs a password, and there is no terminal; use `--password-file`";
         return Err(ExitError::new(Exit::Password, what));
     }
     let password = output::password("new password of the whole key: ")?;
     match output::password("the same again: ")?.as_bytes() == password.as_bytes() {
         true => Ok(password),
-        false => Err(ExitError::new(
-            Exit::Password,
-            "the passwords differ; nothing was written",
-        )),
+        false => Err(ExitError::new(Exit::Password, "the passwords differ; nothing was written")),
     }
 }
 
 fn write_whole(dir: &Path, key: &SecretKey, password: &Password) -> Result<PathBuf, ExitError> {
     let path = dir.join("whole.key");
-    let line = format!(
-        "{}\n",
-        key.encrypt(password.as_bytes()).map_err(ExitError::io)?
-    );
+    let line = format!("{}\n", key.encrypt(password.as_bytes()).map_err(ExitError::io)?);
     disk::write_atomically(&path, &[line.as_bytes()]).map_err(ExitError::io)?;
     Ok(path)
 }
@@ -260,11 +232,6 @@ fn write_share(
     let file = dir.join(format!("node-{node}.share"));
     share.write(&file)?;
     let read = input::file(&file, WRITTEN_BYTES_MAX).and_then(|text| ShareFile::parse(&text));
-    read.map_err(ExitError::io)?
-        .decrypt(&file, &Password::new(password.as_bytes()))?;
-    Ok(MadeShare {
-        node,
-        file,
-        password,
-    })
+    read.map_err(ExitError::io)?.decrypt(&file, &Password::new(password.as_bytes()))?;
+    Ok(MadeShare { node, file, password })
 }

@@ -47,9 +47,9 @@ async fn call_all(cluster: &Cluster) {
         while tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut calls);
         for address in inner.addresses() {
-            let call = before.remove(&address).unwrap_or_else(|| {
-                tasks.spawn(within(Arc::clone(inner).keep_calling(address.clone())))
-            });
+            let call = before
+                .remove(&address)
+                .unwrap_or_else(|| tasks.spawn(within(Arc::clone(inner).keep_calling(address.clone()))));
             calls.insert(address, call);
         }
         before.values().for_each(AbortHandle::abort);
@@ -66,9 +66,7 @@ async fn commit(cluster: &Cluster) {
         tick.tick().await;
         let mut commands: Vec<_> = inner.with_cards(|side, _| {
             let cards = inner.own_cards(side).into_iter();
-            cards
-                .filter_map(|met| side.handover(met.sender, &met.card))
-                .collect()
+            cards.filter_map(|met| side.handover(met.sender, &met.card)).collect()
         });
         commands.extend(cluster.sign_order().await);
         for command in commands {
@@ -86,9 +84,7 @@ async fn commit(cluster: &Cluster) {
 impl Cluster {
     /// Has a key sign the order for a lost cluster, if this node leads and one is missing.
     async fn sign_order(&self) -> Option<OperatorCommand> {
-        let signer = self
-            .key_holder()
-            .filter(|_| self.0.view.borrow().is_leader)?;
+        let signer = self.key_holder().filter(|_| self.0.view.borrow().is_leader)?;
         if self.replica()?.state().lost_clusters.is_empty() {
             return None;
         }
@@ -96,9 +92,7 @@ impl Cluster {
         let own = self.capabilities();
         let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key));
         let request = self.0.with_side(|side| {
-            let mut open = side
-                .lost_clusters()
-                .filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
+            let mut open = side.lost_clusters().filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
             open.find_map(|(cluster, lost)| {
                 let key = *keys.clone().find(|key| !lost.orders.contains_key(key))?;
                 Some(StopRequest { key, cluster })
@@ -121,24 +115,18 @@ impl Inner {
         let (mut all, mut taken) = (BTreeSet::new(), BTreeSet::from([self.address.clone()]));
         let retired = self.with_side(|side| {
             for (id, member) in members.iter().filter(|(_, it)| it.fingerprint != side.me) {
-                match answering
-                    .get(id)
-                    .filter(|_| side.trusted.contains(&member.fingerprint))
-                {
+                match answering.get(id).filter(|_| side.trusted.contains(&member.fingerprint)) {
                     Some(address) => drop(taken.insert(address.clone())),
                     None => all.extend(self.peers.possible_addresses(*id, member)),
                 }
             }
-            let lost = side
-                .lost_clusters()
-                .flat_map(|(_, lost)| lost.nodes.values());
+            let lost = side.lost_clusters().flat_map(|(_, lost)| lost.nodes.values());
             let lost = lost.filter(|_| !mutant::active(Mutant::OldNodesNotStopped));
             let (stopped, missing): (Vec<_>, Vec<_>) = lost.partition(|node| node.stopped);
             all.extend(missing.iter().map(|node| node.member.address.clone()));
             let removed = side.state.nodes.iter();
             let removed = removed.filter(|(_, node)| node.status == NodeStatus::Removed);
-            let removed =
-                removed.map(|(id, node)| self.data_dir.peer_records().present(*id, &node.member));
+            let removed = removed.map(|(id, node)| self.data_dir.peer_records().present(*id, &node.member));
             let stopped = stopped.iter().map(|node| node.member.clone());
             removed.chain(stopped).collect::<Vec<_>>()
         });
@@ -160,12 +148,7 @@ impl Inner {
             }
             (*id, member)
         });
-        Card {
-            cluster: view.cluster,
-            address: self.address.clone(),
-            members: members.collect(),
-            ..Card::default()
-        }
+        Card { cluster: view.cluster, address: self.address.clone(), members: members.collect(), ..Card::default() }
     }
 
     /// Returns the card of this node. One that is stopping has it only after it has stopped.
@@ -179,16 +162,13 @@ impl Inner {
         {
             let view = self.view.borrow();
             let reached = view.responding_voters(&self.times);
-            card.majority
-                .extend(reached.filter_map(|id| Some(view.members.get(&id)?.fingerprint)));
+            card.majority.extend(reached.filter_map(|id| Some(view.members.get(&id)?.fingerprint)));
             if card.majority.len().saturating_mul(2) <= view.voters.len() {
                 card.majority.clear();
             }
         }
         self.with_side(|side| {
-            let orders = side
-                .lost_clusters()
-                .map(|(id, lost)| (id, lost.orders.clone()));
+            let orders = side.lost_clusters().map(|(id, lost)| (id, lost.orders.clone()));
             card.orders = orders.take(NODES_MAX).collect();
             card.claims = Claim::all(side.state);
         });
@@ -201,20 +181,14 @@ impl Inner {
         loop {
             let missing = self.with_side(|side| {
                 let mut nodes = side.lost_clusters().flat_map(|(_, lost)| lost.missing());
-                nodes
-                    .find(|(_, node)| node.address == address)
-                    .map(|(_, node)| node.fingerprint)
+                nodes.find(|(_, node)| node.address == address).map(|(_, node)| node.fingerprint)
             });
             let pause = missing.map_or(CALL_INTERVAL, |_| self.times.hello_interval);
             tokio::join!(self.exchange_cards(&address, missing), sleep(pause));
         }
     }
 
-    async fn exchange_cards(
-        self: &Arc<Self>,
-        address: &str,
-        missing: Option<Fingerprint>,
-    ) -> Option<()> {
+    async fn exchange_cards(self: &Arc<Self>, address: &str, missing: Option<Fingerprint>) -> Option<()> {
         let body = codec::encode(&self.card().await).ok()?;
         let hear = async |key, card| {
             let address = address.to_owned();
@@ -232,9 +206,7 @@ impl Inner {
         // At the same time, because a lost node of 0.6.0 waits only two seconds for its order.
         let earlier = async { missing.zip(self.call_earlier(address, missing?).await) };
         let (key, card) = match tokio::join!(refused, earlier) {
-            (refused, Some((key, card))) if refused.is_some() || !card.stopped.is_empty() => {
-                (key, card)
-            }
+            (refused, Some((key, card))) if refused.is_some() || !card.stopped.is_empty() => (key, card),
             (refused, _) => (refused?, self.call_earlier(address, refused?).await?),
         };
         hear(key, card).await;
@@ -250,9 +222,7 @@ impl Inner {
         let (boot, transport) = (self.data_dir.boot(), &self.clients.transport);
         let message = PeerMessage { boot, body };
         let request = PeerRequest { kind, message };
-        transport
-            .call_stranger(address, request, MEETING_TIME)
-            .await
+        transport.call_stranger(address, request, MEETING_TIME).await
     }
 
     /// Answers a node that has this key, and need not be a member.
@@ -266,11 +236,7 @@ impl Inner {
         }
         let mut card = read(&request.message.body)?;
         // An operator may have to block the sender, so its own word does not count.
-        let port = card
-            .address
-            .rsplit(':')
-            .next()
-            .and_then(|port| port.parse().ok());
+        let port = card.address.rsplit(':').next().and_then(|port| port.parse().ok());
         if let Some((ip, port)) = ip.zip(port) {
             card.address = SocketAddr::new(ip.to_canonical(), port).to_string();
         }
@@ -286,10 +252,7 @@ fn read(body: &[u8]) -> Result<Card, CallError> {
 
 /// Returns the key of any node that listens at an address, and its card unless it runs an earlier version.
 pub async fn card_at(address: &str) -> Option<(Fingerprint, Option<Card>)> {
-    let nobody = Card {
-        address: address.to_owned(),
-        ..Card::default()
-    };
+    let nobody = Card { address: address.to_owned(), ..Card::default() };
     let body = codec::encode(&nobody).ok()?;
     let (key, answer) = tls_transport::call_as_nobody(address, RequestKind::Card, body).await?;
     Some((key, answer.and_then(|answer| read(&answer.body)).ok()))

@@ -46,17 +46,11 @@ impl Inner {
         let body = codec::encode(&Message::about(lost.or(own.cluster)?, &own)).ok()?;
         let (again, answer) = self.call_stranger(address, RequestKind::Stop, body).await?;
         // The first builds do not answer even this.
-        let message = answer
-            .ok()
-            .and_then(|answer| codec::decode(&answer.body).ok());
+        let message = answer.ok().and_then(|answer| codec::decode(&answer.body).ok());
         (again == key).then(|| self.with_side(|side| self.as_card(side, key, message)))
     }
 
-    pub(super) async fn answer_earlier(
-        self: &Arc<Self>,
-        key: Fingerprint,
-        body: &[u8],
-    ) -> Result<Vec<u8>, CallError> {
+    pub(super) async fn answer_earlier(self: &Arc<Self>, key: Fingerprint, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let message: Message = codec::decode(body).map_err(not_handled)?;
         let cluster = message.cluster;
         let card = self.with_side(|side| self.as_card(side, key, Some(message)));
@@ -74,10 +68,7 @@ impl Inner {
         let Some((id, lost)) = side.lost(sender) else {
             return card;
         };
-        let own = lost
-            .nodes
-            .values()
-            .find(|it| it.member.fingerprint == sender);
+        let own = lost.nodes.values().find(|it| it.member.fingerprint == sender);
         card.address = own.map(|it| it.member.address.clone()).unwrap_or_default();
         (card.cluster, card.claims) = (Some(id), Claim::all(side.state));
         if let Some(signed) = signed {
@@ -90,15 +81,13 @@ impl Inner {
             card.claims = claims.collect();
             return card;
         }
-        let running = self.own_cards(side).into_iter().filter(|met| {
-            met.card.stopped.is_empty() && side.lost(met.sender).is_some_and(|(of, _)| of == id)
-        });
+        let running = self
+            .own_cards(side)
+            .into_iter()
+            .filter(|met| met.card.stopped.is_empty() && side.lost(met.sender).is_some_and(|(of, _)| of == id));
         card.majority = running.map(|met| met.sender).chain([sender]).collect();
         // A backup has removed nodes without their keys.
-        let voters = lost
-            .nodes
-            .values()
-            .filter(|it| it.member.fingerprint != Fingerprint::default());
+        let voters = lost.nodes.values().filter(|it| it.member.fingerprint != Fingerprint::default());
         if card.majority.len().saturating_mul(2) <= voters.count() {
             card.majority.clear();
         }

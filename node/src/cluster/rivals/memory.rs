@@ -77,14 +77,8 @@ impl Memory {
         let Some(message) = noted.last.message() else {
             return false;
         };
-        let (name, place) = (
-            (noted.last.key, message.chain()),
-            (message.level_round(), message.kind()),
-        );
-        let before = self
-            .signed
-            .get(&name)
-            .map(|(place, noted)| (*place, noted.era));
+        let (name, place) = ((noted.last.key, message.chain()), (message.level_round(), message.kind()));
+        let before = self.signed.get(&name).map(|(place, noted)| (*place, noted.era));
         if before.is_some_and(|(before, _)| before >= place) {
             return false;
         }
@@ -96,9 +90,7 @@ impl Memory {
     /// Adds the last signatures to claims.
     pub(super) fn add_to(&self, claims: &mut [Claim]) {
         for claim in claims {
-            let known = claim
-                .chain
-                .and_then(|chain| self.signed.get(&(claim.key, chain)));
+            let known = claim.chain.and_then(|chain| self.signed.get(&(claim.key, chain)));
             claim.last = known.map(|(_, noted)| noted.last.clone());
         }
     }
@@ -116,11 +108,7 @@ impl Memory {
 
     fn file(&self) -> File {
         File {
-            signed: self
-                .signed
-                .values()
-                .map(|(_, noted)| noted.clone())
-                .collect(),
+            signed: self.signed.values().map(|(_, noted)| noted.clone()).collect(),
             called_minutes: self.called_minutes.clone().into_iter().collect(),
         }
     }
@@ -155,12 +143,9 @@ impl Inner {
     /// Returns whether the file is up to date.
     pub(in crate::cluster) fn store_last_signed(&self) -> bool {
         let file = self.rivals.memory.lock().file();
-        let store =
-            || run_blocking(|| self.data_dir.store_last_signed(&serde_json::to_vec(&file)?));
+        let store = || run_blocking(|| self.data_dir.store_last_signed(&serde_json::to_vec(&file)?));
         file == File::default()
-            || store()
-                .inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures"))
-                .is_ok()
+            || store().inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures")).is_ok()
     }
 
     /// Adds the part of the file whose turn it is to a hello. So a new member does not begin the 30 days again.
@@ -168,9 +153,7 @@ impl Inner {
         let turn = usize::try_from((self.clock)().as_secs()).unwrap_or_default();
         let memory = self.rivals.memory.lock();
         let part = File {
-            signed: some(memory.signed.values(), turn)
-                .map(|(_, noted)| noted.clone())
-                .collect(),
+            signed: some(memory.signed.values(), turn).map(|(_, noted)| noted.clone()).collect(),
             called_minutes: some(memory.called_minutes.iter(), turn)
                 .map(|(node, minutes)| (node.clone(), *minutes))
                 .collect(),
@@ -180,11 +163,7 @@ impl Inner {
 
     /// Takes that part from the hello of a trusted peer.
     pub(in crate::cluster) fn take_last_signed(&self, hello: &Hello) {
-        if let Some(part) = hello
-            .more
-            .get(&TAG)
-            .and_then(|bytes| codec::decode(bytes).ok())
-        {
+        if let Some(part) = hello.more.get(&TAG).and_then(|bytes| codec::decode(bytes).ok()) {
             self.rivals.memory.lock().merge(part);
         }
     }

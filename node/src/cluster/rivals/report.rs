@@ -40,10 +40,9 @@ impl fmt::Display for Rival {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (at, key) = (short(&self.address), self.key);
         match self.verdict {
-            Verdict::Stranded => write!(
-                out,
-                "the node at {at} has {key}, but its cluster has no majority. Run `quorate check` there"
-            ),
+            Verdict::Stranded => {
+                write!(out, "the node at {at} has {key}, but its cluster has no majority. Run `quorate check` there")
+            }
             Verdict::Elsewhere => write!(
                 out,
                 "the cluster of the node at {at} signs with {key}, so your baker must use that one. If it needs this machine, run `quorate invite` there"
@@ -82,35 +81,24 @@ impl Cluster {
     /// Returns the rival that weighs most for each key, the heaviest first.
     pub fn rivals(&self) -> Vec<Rival> {
         let all: BTreeSet<Rival> = self.0.with_cards(|side, cards| {
-            let claims = cards
-                .iter()
-                .flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
+            let claims = cards.iter().flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
             let rivals = claims.filter_map(|(met, claim)| {
                 // A key for all chains is new on each unused one, which is no news.
                 let mut others = met.card.claims.iter().filter(|it| it.chain.is_some());
                 let is_used = claim.chain.is_none() && others.any(|it| it.key == claim.key);
-                let chains = side
-                    .chains_of(&met.card, claim)
-                    .filter(|chain| chain.is_some() || !is_used);
-                let verdicts =
-                    chains.filter_map(|chain| side.verdict((met.sender, &met.card), claim, chain));
+                let chains = side.chains_of(&met.card, claim).filter(|chain| chain.is_some() || !is_used);
+                let verdicts = chains.filter_map(|chain| side.verdict((met.sender, &met.card), claim, chain));
                 let verdict = verdicts.max()?;
                 // These pass in a moment: a node that is behind cannot tell its own cluster's signature.
-                let passes = verdict == Verdict::Close
-                    || verdict == Verdict::Disable && met.card.cluster == side.cluster;
+                let passes =
+                    verdict == Verdict::Close || verdict == Verdict::Disable && met.card.cluster == side.cluster;
                 let (key, address) = (claim.key, met.card.address.clone());
-                (!passes).then_some(Rival {
-                    verdict,
-                    key,
-                    address,
-                })
+                (!passes).then_some(Rival { verdict, key, address })
             });
             rivals.collect()
         });
         let (all, mut keys) = (all.into_iter().rev(), BTreeSet::new());
-        all.filter(|rival| keys.insert(rival.key))
-            .take(KEYS_MAX)
-            .collect()
+        all.filter(|rival| keys.insert(rival.key)).take(KEYS_MAX).collect()
     }
 
     /// Returns the nodes of lost clusters that may still sign.
@@ -120,9 +108,7 @@ impl Cluster {
             running.map(|met| met.sender).collect()
         });
         let replica = self.replica();
-        replica.map_or_else(Vec::new, |replica| {
-            OldNode::with(&replica.state(), &running)
-        })
+        replica.map_or_else(Vec::new, |replica| OldNode::with(&replica.state(), &running))
     }
 
     /// Logs the rival that weighs most, unless one with that verdict was `seen` lately. So a stranger cannot fill the log.

@@ -23,11 +23,7 @@ impl Cluster {
     /// Returns whether this node can never sign again, although its process still runs.
     pub fn has_retired(&self) -> bool {
         let identity = self.0.data_dir.identity();
-        self.0.is_stopping()
-            || matches!(
-                identity.cluster(),
-                ClusterState::Removed | ClusterState::Outdated
-            )
+        self.0.is_stopping() || matches!(identity.cluster(), ClusterState::Removed | ClusterState::Outdated)
     }
 }
 
@@ -50,18 +46,10 @@ impl Inner {
         tracing::error!("another cluster has recovered the keys of this one, so this node stops");
         self.retire(ClusterState::Removed);
         if self.is_stopping() {
-            drop(
-                self.appending
-                    .acquire()
-                    .await
-                    .map(tokio::sync::SemaphorePermit::forget),
-            );
+            drop(self.appending.acquire().await.map(tokio::sync::SemaphorePermit::forget));
             raft_node.raft.shutdown().await.ok();
         }
-        let mut card = Card {
-            orders: [(raft_node.binding.cluster_id, order)].into(),
-            ..self.bare_card()
-        };
+        let mut card = Card { orders: [(raft_node.binding.cluster_id, order)].into(), ..self.bare_card() };
         // On a full disk, for example, it may start again. It then gets the order again.
         if let Ok((state, _)) = raft_node.reader.with_whole_log(&raft_node.log)
             && self.data_dir.cluster() == ClusterState::Removed
@@ -75,18 +63,12 @@ impl Inner {
         if mutant::active(Mutant::OrderNotPassedOn) {
             card.orders.clear();
         }
-        let members = card
-            .members
-            .values()
-            .filter(|it| it.address != self.address);
+        let members = card.members.values().filter(|it| it.address != self.address);
         let calls = members.map(|member| Arc::clone(&self).keep_calling(member.address.clone()));
         let calls = join_all(calls);
         self.rivals.last_card.send_replace(Some(card));
         // Its members get the order, and the new cluster gets their reports.
-        drop(tokio::join!(
-            timeout(MEETING_TIME, calls),
-            sleep(MEETING_TIME)
-        ));
+        drop(tokio::join!(timeout(MEETING_TIME, calls), sleep(MEETING_TIME)));
         let what = format!(
             "another cluster has recovered the keys of this one, and signs with them; leave this node \
              stopped, or {CREATE_AGAIN}"

@@ -142,11 +142,7 @@ impl World {
             response = port.process.spawn(handling) => response.ok()?,
             () = ended(&port.process) => return None,
         };
-        let outcome = if response.is_ok() {
-            "handled"
-        } else {
-            "rejected"
-        };
+        let outcome = if response.is_ok() { "handled" } else { "rejected" };
         self.note(format!("{from} -> {} {kind:?} {outcome}", port.node));
         sleep(DELAY).await;
         let arrives = hops != Hops::ReplyLost && self.connected(from, port.node);
@@ -161,18 +157,8 @@ async fn ended(process: &Process) {
 }
 
 impl Transport for End {
-    fn serve(
-        &self,
-        pins: PinSet,
-        service: Arc<dyn PeerService>,
-    ) -> Result<BoxFuture<'static, ()>, TransportError> {
-        let port = Port {
-            node: self.node,
-            key: self.key,
-            process: self.process.clone(),
-            pins,
-            service,
-        };
+    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
+        let port = Port { node: self.node, key: self.key, process: self.process.clone(), pins, service };
         lock(&self.world.ports).insert(address(self.node), port);
         Ok(Box::pin(pending()))
     }
@@ -237,12 +223,7 @@ impl Driver for Spindle {
 impl Node {
     pub(crate) async fn start(node: u64, disk: MemoryDisk, world: &Arc<World>) -> Self {
         let process = Process::new();
-        let transport = Arc::new(End {
-            node,
-            key: key(node),
-            process: process.clone(),
-            world: Arc::clone(world),
-        });
+        let transport = Arc::new(End { node, key: key(node), process: process.clone(), world: Arc::clone(world) });
         let nonce = lock(&world.events).len().to_le_bytes();
         let nonce = std::array::from_fn(|at| nonce[at % nonce.len()]);
         let data_dir = disk.open_node(nonce).unwrap();
@@ -257,20 +238,11 @@ impl Node {
             address: address(node),
         };
         let cluster = process.run(Cluster::start(setup)).await.unwrap();
-        Self {
-            process,
-            disk,
-            cluster,
-        }
+        Self { process, disk, cluster }
     }
 
     /// Creates the sign path, once the node belongs to a cluster.
-    pub(crate) async fn sign_path(
-        &self,
-        keyring: Keyring,
-        limits: &Limits,
-        metrics: &Arc<Metrics>,
-    ) -> Arc<SignPath> {
+    pub(crate) async fn sign_path(&self, keyring: Keyring, limits: &Limits, metrics: &Arc<Metrics>) -> Arc<SignPath> {
         let replica = self.cluster.replica().unwrap().clone();
         let creating = async {
             SignPath::new(
@@ -306,9 +278,7 @@ pub(crate) async fn bootstrap(
         prepare(id, &disk);
         nodes.insert(id, Node::start(id, disk, world).await);
     }
-    let members: Vec<_> = (1..=count)
-        .map(|id| format!("{}#{}", address(id), key(id)).parse().unwrap())
-        .collect();
+    let members: Vec<_> = (1..=count).map(|id| format!("{}#{}", address(id), key(id)).parse().unwrap()).collect();
     for node in nodes.values() {
         let bootstrapping = node.cluster.bootstrap(&members);
         node.process.run(bootstrapping).await.unwrap();

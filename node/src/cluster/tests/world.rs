@@ -59,9 +59,7 @@ impl Drop for World {
     fn drop(&mut self) {
         let others = std::mem::take(&mut *self.others.lock().unwrap());
         let nodes = std::mem::take(&mut self.nodes);
-        let nodes = nodes
-            .into_iter()
-            .map(|(id, node)| (node, self.directory(id)));
+        let nodes = nodes.into_iter().map(|(id, node)| (node, self.directory(id)));
         let all: Vec<_> = nodes.chain(others).collect();
         let end = async {
             for (node, directory) in all {
@@ -80,10 +78,7 @@ impl World {
         // The log is shown if the test fails.
         let filter = Targets::new().with_target("node", tracing::Level::INFO);
         let log = tracing_subscriber::fmt::layer().with_test_writer();
-        tracing_subscriber::registry()
-            .with(log.with_filter(filter))
-            .try_init()
-            .ok();
+        tracing_subscriber::registry().with(log.with_filter(filter)).try_init().ok();
         // Not in /tmp, which may be in memory.
         let beside = std::env::current_exe().unwrap();
         let root = tempfile::tempdir_in(beside.parent().unwrap()).unwrap();
@@ -94,20 +89,10 @@ impl World {
         addresses.sort_by_key(SocketAddr::port);
         let key = SecretKey::generate(Curve::Ed25519).unwrap();
         let (nodes, at, lines) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        let mut world = Self {
-            nodes,
-            others: Mutex::default(),
-            at,
-            _reserved: reserved,
-            lines,
-            key,
-            root,
-        };
+        let mut world = Self { nodes, others: Mutex::default(), at, _reserved: reserved, lines, key, root };
         for (id, address) in (1..).zip(addresses) {
             let fingerprint = DataDir::create(&world.directory(id)).unwrap();
-            world
-                .lines
-                .push(format!("{address}#{fingerprint}").parse().unwrap());
+            world.lines.push(format!("{address}#{fingerprint}").parse().unwrap());
             world.at.insert(id, address);
             let directory = DataDir::open(&world.directory(id), None).unwrap();
             let node = start_on(directory, listen(address).await).await.unwrap();
@@ -146,9 +131,7 @@ impl World {
                 kinds: [Kind::Block, Kind::Preattestation, Kind::Attestation].into(),
                 operations: [].into(),
                 ballots: [].into(),
-                chains: Chains::Any {
-                    first_level: Level::new(0).unwrap(),
-                },
+                chains: Chains::Any { first_level: Level::new(0).unwrap() },
                 authorized_keys: vec![],
             },
             imports: vec![],
@@ -167,15 +150,11 @@ impl World {
     pub(super) async fn leader(&self) -> u64 {
         let ends = soon();
         loop {
-            let seen: Vec<_> = self
-                .nodes
-                .values()
-                .map(|node| node.view().borrow().leader)
-                .collect();
+            let seen: Vec<_> = self.nodes.values().map(|node| node.view().borrow().leader).collect();
             let first = seen.first().copied().flatten();
-            if let Some(leader) = first.filter(|leader| {
-                seen.iter().all(|seen| *seen == Some(*leader)) && self.nodes.contains_key(leader)
-            }) {
+            if let Some(leader) =
+                first.filter(|leader| seen.iter().all(|seen| *seen == Some(*leader)) && self.nodes.contains_key(leader))
+            {
                 return leader;
             }
             assert!(Instant::now() < ends, "no common leader: {seen:?}");
@@ -196,12 +175,7 @@ impl World {
         }
     }
 
-    pub(super) async fn try_advance(
-        &self,
-        node: u64,
-        level: u32,
-        salt: u8,
-    ) -> Result<GrantDecision, CommitError> {
+    pub(super) async fn try_advance(&self, node: u64, level: u32, salt: u8) -> Result<GrantDecision, CommitError> {
         let replica = self.nodes[&node].replica().unwrap();
         let request = Request {
             key: self.pkh(),
@@ -214,9 +188,7 @@ impl World {
         let PolicyDecision::Consensus(allowed) = decision else {
             return Err(CommitError::NotLeader { leader: None }); // the enrollment is on its way
         };
-        replica
-            .advance(allowed, Instant::now() + Duration::from_secs(2))
-            .await
+        replica.advance(allowed, Instant::now() + Duration::from_secs(2)).await
     }
 
     /// Waits until the watermark is at `level` on every running node.
@@ -226,23 +198,13 @@ impl World {
             loop {
                 let highest = {
                     let state = node.replica().unwrap().state();
-                    let watermarks = state
-                        .keys
-                        .get(&self.pkh())
-                        .map(|key| key.watermarks.clone());
-                    watermarks
-                        .into_iter()
-                        .flatten()
-                        .map(|(_, watermark)| watermark.level_round.level.get())
-                        .max()
+                    let watermarks = state.keys.get(&self.pkh()).map(|key| key.watermarks.clone());
+                    watermarks.into_iter().flatten().map(|(_, watermark)| watermark.level_round.level.get()).max()
                 };
                 if highest == Some(level) {
                     break;
                 }
-                assert!(
-                    Instant::now() < ends,
-                    "{node:?} has a watermark at {highest:?}, not {level}"
-                );
+                assert!(Instant::now() < ends, "{node:?} has a watermark at {highest:?}, not {level}");
                 sleep(Duration::from_millis(10)).await;
             }
         }
@@ -271,8 +233,7 @@ impl World {
     pub(super) async fn start(&mut self, id: u64) {
         let directory = DataDir::open(&self.directory(id), None).unwrap();
         let listener = listen(self.at[&id]).await;
-        self.nodes
-            .insert(id, start_on(directory, listener).await.unwrap());
+        self.nodes.insert(id, start_on(directory, listener).await.unwrap());
     }
 
     /// Starts a node with another data directory.
@@ -314,14 +275,8 @@ impl World {
     /// Waits until all other nodes trust this boot of a node.
     pub(super) async fn wait_until_trusted(&self, id: u64, boot: u64) {
         for other in self.nodes.keys().filter(|other| **other != id) {
-            let of = |view: &View| {
-                view.peers[&id]
-                    .hello
-                    .as_ref()
-                    .map(|hello| hello.boot.counter)
-            };
-            self.sees(*other, "that boot", |view| of(view) == Some(boot))
-                .await;
+            let of = |view: &View| view.peers[&id].hello.as_ref().map(|hello| hello.boot.counter);
+            self.sees(*other, "that boot", |view| of(view) == Some(boot)).await;
         }
     }
 
@@ -329,9 +284,7 @@ impl World {
     pub(super) async fn sees(&self, id: u64, what: &str, fits: impl Fn(&View) -> bool) -> View {
         let mut view = self.nodes[&id].view();
         let seen = timeout(PATIENCE, view.wait_for(|view| fits(view))).await;
-        seen.unwrap_or_else(|_| panic!("node {id} does not see {what}"))
-            .unwrap()
-            .clone()
+        seen.unwrap_or_else(|_| panic!("node {id} does not see {what}")).unwrap().clone()
     }
 }
 

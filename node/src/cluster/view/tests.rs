@@ -53,10 +53,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
             election_max: Duration::from_secs(600),
             ..Times::default()
         };
-        assert_eq!(
-            view.may_fail(&Capabilities::default(), &times),
-            Some(may_fail)
-        );
+        assert_eq!(view.may_fail(&Capabilities::default(), &times), Some(may_fail));
         assert_eq!(view.successors(&times, true).len(), after_stop);
         assert_eq!(view.successors(&times, false).len(), 2);
     }
@@ -93,10 +90,7 @@ fn nodes_may_fail_if_others_respond_and_have_the_keys() {
     };
     let times = Times::default();
     let may_fail = |view: &View, has_key| {
-        let own = Capabilities {
-            can_sign: [(key(), has_key)].into(),
-            ..Capabilities::default()
-        };
+        let own = Capabilities { can_sign: [(key(), has_key)].into(), ..Capabilities::default() };
         view.may_fail(&own, &times)
     };
     assert_eq!(may_fail(&view, true), Some(0), "there is no leader");
@@ -111,10 +105,7 @@ fn nodes_may_fail_if_others_respond_and_have_the_keys() {
 
 #[test]
 fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
-    let leaving = NodeRecord {
-        member: Member::default(),
-        status: NodeStatus::Leaving,
-    };
+    let leaving = NodeRecord { member: Member::default(), status: NodeStatus::Leaving };
     let mut view = View {
         me: Some(4),
         nodes: [(4, leaving)].into(),
@@ -126,8 +117,5 @@ fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
     view.voters = [1].into();
     assert!(view.has_left());
     view.committed_voters = [4].into();
-    assert!(
-        !view.has_left(),
-        "the next membership may never be committed"
-    );
+    assert!(!view.has_left(), "the next membership may never be committed");
 }

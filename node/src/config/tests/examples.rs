@@ -10,9 +10,7 @@ const CURRENT: &str = "../deploy/node.toml";
 /// Returns the example file, and those of all released versions.
 fn examples() -> Vec<(PathBuf, String)> {
     let current = Path::new(env!("CARGO_MANIFEST_DIR")).join(CURRENT);
-    let released = releases()
-        .into_iter()
-        .map(|release| release.join("node.toml"));
+    let released = releases().into_iter().map(|release| release.join("node.toml"));
     let files = released.chain([current]);
     let examples = files.map(|file| (file.clone(), std::fs::read_to_string(file).unwrap()));
     examples.collect()
@@ -74,26 +72,15 @@ pub(super) fn settings(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
 }
 
 /// The names that the settings had in 5d0fd31.
-const OLD_NAMES: [&str; 8] = [
-    "guard_path",
-    "keys",
-    "folder",
-    "hold_ms",
-    "sign_ms",
-    "hello_every_ms",
-    "transfer_pause_ms",
-    "every",
-];
+const OLD_NAMES: [&str; 8] =
+    ["guard_path", "keys", "folder", "hold_ms", "sign_ms", "hello_every_ms", "transfer_pause_ms", "every"];
 
 #[test]
 fn the_example_file_has_every_setting() {
     let text = std::fs::read_to_string(CURRENT).unwrap();
     let settings = settings(&str::to_owned);
     assert!(settings.len() > 60, "{settings:?}");
-    for name in settings
-        .iter()
-        .filter(|name| !OLD_NAMES.contains(&name.as_str()))
-    {
+    for name in settings.iter().filter(|name| !OLD_NAMES.contains(&name.as_str())) {
         assert!(text.contains(name), "{name} is missing in {CURRENT}");
     }
 }

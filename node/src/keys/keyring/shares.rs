@@ -58,9 +58,9 @@ impl Keyring {
         shares.retain(|share| self.node.get().is_none_or(|me| *me == share.holder()));
         match newest {
             None => Err(SignError::new("this node has no share of the key")),
-            Some(other) if shares.is_empty() => Err(SignError::new(format!(
-                "this node has only the share of node {other}"
-            ))),
+            Some(other) if shares.is_empty() => {
+                Err(SignError::new(format!("this node has only the share of node {other}")))
+            }
             Some(_) if self.bakers.is_empty() => Err(SignError::new(NO_BAKERS)),
             Some(_) => Ok(shares),
         }
@@ -70,22 +70,13 @@ impl Keyring {
     pub fn usable_holding(&self, key: &PublicKeyHash, policy: &Policy) -> Option<Holding> {
         let authorized = &policy.authorized_keys;
         let fits = authorized.is_empty() || authorized.iter().any(|one| self.bakers.contains(one));
-        self.holding(key)
-            .filter(|_| fits && self.shares(key).is_ok())
+        self.holding(key).filter(|_| fits && self.shares(key).is_ok())
     }
 
     /// Checks that the requests which octez signs for this policy are those that the shares sign.
-    pub(super) fn check_shared(
-        &self,
-        key: &PublicKeyHash,
-        policy: Option<&Policy>,
-    ) -> Result<(), SignError> {
+    pub(super) fn check_shared(&self, key: &PublicKeyHash, policy: Option<&Policy>) -> Result<(), SignError> {
         self.shares(key)?;
-        if let Some(own) = self
-            .bakers
-            .iter()
-            .find(|baker| self.find(&baker.hash()).is_ok())
-        {
+        if let Some(own) = self.bakers.iter().find(|baker| self.find(&baker.hash()).is_ok()) {
             return Err(SignError::new(format!(
                 "this node has the secret key of {own}, which is in `bakers`, so it could pass as your baker; create \
                  another key on the baker's machine"
@@ -94,10 +85,7 @@ impl Keyring {
         let Some(authorized) = policy.map(|policy| &policy.authorized_keys) else {
             return Ok(());
         };
-        let options = self
-            .bakers
-            .iter()
-            .map(|baker| format!(" --authorized-key {baker}"));
+        let options = self.bakers.iter().map(|baker| format!(" --authorized-key {baker}"));
         let edit = format!("`quorate key edit {key}{}`", options.collect::<String>());
         match authorized.iter().find(|one| !self.bakers.contains(one)) {
             Some(other) => Err(SignError::new(format!(
@@ -123,16 +111,11 @@ impl Keyring {
     /// Returns what this node has of all shared keys.
     pub fn holdings(&self) -> Holdings {
         let keys = self.public_keys().into_iter().map(|key| key.hash());
-        keys.filter_map(|key| Some((key, self.holding(&key)?)))
-            .collect()
+        keys.filter_map(|key| Some((key, self.holding(&key)?))).collect()
     }
 
     /// Deletes the shares of these splits, on disk and in memory. Blocks like [`Self::reload`].
-    pub(crate) fn delete_shares(
-        &self,
-        ids: &BTreeSet<Digest>,
-        timeout: Duration,
-    ) -> Result<(), ExitError> {
+    pub(crate) fn delete_shares(&self, ids: &BTreeSet<Digest>, timeout: Duration) -> Result<(), ExitError> {
         let mut dirs = self.config.iter().filter_map(KeystoreConfig::dir);
         dirs.try_for_each(|dir| share_file::delete(dir, ids))?;
         self.reload(false, timeout).map(drop)
@@ -141,8 +124,7 @@ impl Keyring {
     /// Lists what an operator must still do about the shares.
     pub(super) fn share_problems(&self) -> Vec<String> {
         let holdings = self.holdings();
-        let no_bakers =
-            (self.bakers.is_empty() && !holdings.is_empty()).then(|| NO_BAKERS.to_owned());
+        let no_bakers = (self.bakers.is_empty() && !holdings.is_empty()).then(|| NO_BAKERS.to_owned());
         let left = holdings.iter().filter_map(|(key, holding)| {
             let what = match holding.has_whole_key {
                 true => "the whole key",

@@ -19,10 +19,7 @@ fn split(whole: &SecretKey) -> BTreeMap<u64, ShareFile> {
         possession: whole.prove_possession(whole.public_key().as_raw()).unwrap(),
         secret: Locked::Encrypted(secret.encrypt(PASSWORD.as_bytes()).unwrap()),
     };
-    secrets
-        .into_iter()
-        .map(|(holder, secret)| (holder, file(holder, secret)))
-        .collect()
+    secrets.into_iter().map(|(holder, secret)| (holder, file(holder, secret))).collect()
 }
 
 #[test]
@@ -33,20 +30,14 @@ fn a_share_of_format_1_opens_and_is_written_the_same() {
     assert_eq!(path, keys.key_dir().join(format!("{}.share", share.key())));
     assert_eq!(fs::read_to_string(path).unwrap(), GOLDEN);
     let holding = keys.load().unwrap().holding(&share.key()).unwrap();
-    assert_eq!(
-        holding.shares[0].to_string(),
-        "any 2 of nodes 1, 2 and 3 can sign"
-    );
+    assert_eq!(holding.shares[0].to_string(), "any 2 of nodes 1, 2 and 3 can sign");
 }
 
 #[test]
 fn a_share_with_any_changed_field_is_refused() {
     let keys = TestKeys::new();
     let golden: serde_json::Value = serde_json::from_str(GOLDEN).unwrap();
-    let path = ShareFile::parse(GOLDEN)
-        .unwrap()
-        .store(&keys.key_dir(), None)
-        .unwrap();
+    let path = ShareFile::parse(GOLDEN).unwrap().store(&keys.key_dir(), None).unwrap();
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
     let encrypted = other.encrypt(PASSWORD.as_bytes()).unwrap();
     for (field, value, why) in [
@@ -54,31 +45,16 @@ fn a_share_with_any_changed_field_is_refused() {
         ("/holder", 3.into(), "not the share of its `holder`"),
         ("/holder", 0.into(), "not the share of its `holder`"),
         ("/holders/2", 4.into(), "does not match"),
-        (
-            "/coefficients/1",
-            other.public_key().to_string().into(),
-            "does not match",
-        ),
-        (
-            "/possession",
-            other.sign(b"").to_string().into(),
-            "proof of possession",
-        ),
-        (
-            "/secret",
-            encrypted.to_string().into(),
-            "not the share of its `holder`",
-        ),
+        ("/coefficients/1", other.public_key().to_string().into(), "does not match"),
+        ("/possession", other.sign(b"").to_string().into(), "proof of possession"),
+        ("/secret", encrypted.to_string().into(), "not the share of its `holder`"),
         ("/secret", other.reveal().as_str().into(), "wrong at line"),
     ] {
         let mut changed = golden.clone();
         *changed.pointer_mut(field).unwrap() = value;
         keys.write(&path, &changed.to_string(), 0o600);
         let (exit, text) = keys.load_error();
-        assert!(
-            exit == Exit::Damaged && text.contains(why) && !text.contains("BLsk"),
-            "{field}: {text}"
-        );
+        assert!(exit == Exit::Damaged && text.contains(why) && !text.contains("BLsk"), "{field}: {text}");
     }
     for end in 0..GOLDEN.trim_end().len() {
         ShareFile::parse(&GOLDEN[..end]).unwrap_err();
@@ -94,31 +70,18 @@ fn a_node_uses_a_share_only_if_it_is_its_own_and_has_bakers() {
     let shares = |node, bakers: &[PublicKey]| {
         let keyring = keys.load().unwrap().with_bakers(bakers.to_vec());
         keyring.set_node(node);
-        assert!(
-            keyring
-                .signer(&share.key(), SignatureMode::Recorded)
-                .is_err()
-        );
-        keyring
-            .shares(&share.key())
-            .map(|shares| shares.len())
-            .map_err(|error| error.what)
+        assert!(keyring.signer(&share.key(), SignatureMode::Recorded).is_err());
+        keyring.shares(&share.key()).map(|shares| shares.len()).map_err(|error| error.what)
     };
     let bakers = [baker.public_key().clone()];
     assert_eq!(shares(1, &bakers), Ok(1));
     assert_eq!(shares(1, &[]), Err(NO_BAKERS.to_owned()));
-    assert_eq!(
-        shares(2, &bakers),
-        Err("this node has only the share of node 1".to_owned())
-    );
+    assert_eq!(shares(2, &bakers), Err("this node has only the share of node 1".to_owned()));
 }
 
 #[test]
 fn a_new_share_replaces_no_old_one() {
-    let (keys, whole) = (
-        TestKeys::new(),
-        SecretKey::generate(Curve::Bls12_381).unwrap(),
-    );
+    let (keys, whole) = (TestKeys::new(), SecretKey::generate(Curve::Bls12_381).unwrap());
     let (dir, key) = (keys.key_dir(), whole.public_key().hash());
     let shares = [(); 3].map(|()| split(&whole).remove(&1).unwrap());
     let order = || {
@@ -134,11 +97,7 @@ fn a_new_share_replaces_no_old_one() {
     shares[0].store(&dir, Some(&old)).unwrap();
     assert_eq!(order(), [0, 1]);
     // An import is killed between its two steps, and repeated.
-    raft_store::disk::rename(
-        &dir.join(format!("{key}.share")),
-        &dir.join(format!("{key}.old-2.share")),
-    )
-    .unwrap();
+    raft_store::disk::rename(&dir.join(format!("{key}.share")), &dir.join(format!("{key}.old-2.share"))).unwrap();
     assert_eq!(keys.load().unwrap().holding(&key).unwrap().shares.len(), 2);
     shares[2].store(&dir, None).unwrap();
     assert_eq!(order(), [0, 1, 2]);
@@ -146,11 +105,6 @@ fn a_new_share_replaces_no_old_one() {
     assert_eq!(order(), [1, 2, 0]);
 
     let keyring = keys.load().unwrap();
-    keyring
-        .delete_shares(&keyring.holding(&key).unwrap().old(), Duration::ZERO)
-        .unwrap();
-    assert_eq!(
-        (order(), keyring.holding(&key).unwrap().shares.len()),
-        (vec![0], 1)
-    );
+    keyring.delete_shares(&keyring.holding(&key).unwrap().old(), Duration::ZERO).unwrap();
+    assert_eq!((order(), keyring.holding(&key).unwrap().shares.len()), (vec![0], 1));
 }

@@ -54,11 +54,7 @@ struct Sender {
 }
 
 /// Sends `requests`, and returns the responses. Ends after the first one that fails.
-pub(super) fn send(
-    link: Link,
-    requests: BoxStream<'static, Request>,
-    ttl: Duration,
-) -> BoxStream<'static, Appended> {
+pub(super) fn send(link: Link, requests: BoxStream<'static, Request>, ttl: Duration) -> BoxStream<'static, Appended> {
     let sender = Sender {
         link,
         ttl,
@@ -86,9 +82,8 @@ impl Sender {
             self.start(request);
         }
         loop {
-            let has_room = self.on_the_way.len() < ON_THE_WAY_MAX
-                && self.entries <= SMALL_MAX
-                && self.link.distance() >= FAR;
+            let has_room =
+                self.on_the_way.len() < ON_THE_WAY_MAX && self.entries <= SMALL_MAX && self.link.distance() >= FAR;
             let next = async {
                 self.link.log.grows_beyond(self.last).await;
                 self.requests.next().await
@@ -127,9 +122,7 @@ impl Sender {
     /// that is not urgent.
     async fn join(&mut self, mut request: Request) -> Request {
         let (clients, vote) = (&self.link.clients, request.vote);
-        let had = clients
-            .peers
-            .read(self.link.target, |peer| voted(peer, vote));
+        let had = clients.peers.read(self.link.target, |peer| voted(peer, vote));
         // The first entry of this leader is still to come, so there is a next message.
         while !request.entries.is_empty() && last_of(&request) <= had {
             match timeout(READING_MAX, self.requests.next()).await {
@@ -139,10 +132,7 @@ impl Sender {
                 Err(_elapsed) => break,
             }
         }
-        let old = request
-            .entries
-            .iter()
-            .take_while(|entry| Some(entry.log_id) <= had);
+        let old = request.entries.iter().take_while(|entry| Some(entry.log_id) <= had);
         if let Some(last) = request.entries.drain(..old.count()).next_back() {
             request.prev_log_id = Some(last.log_id);
         }
@@ -181,12 +171,7 @@ impl Link {
     }
 
     /// Sends one message. If it `is_early`, the one before it has no response yet.
-    async fn send_entries(
-        self,
-        request: Request,
-        ttl: Duration,
-        is_early: bool,
-    ) -> (Appended, bool) {
+    async fn send_entries(self, request: Request, ttl: Duration, is_early: bool) -> (Appended, bool) {
         let (before, last) = (request.prev_log_id, last_of(&request));
         let heartbeat = request.entries.is_empty().then(|| request.clone());
         let response = tokio::select! {
@@ -196,9 +181,7 @@ impl Link {
         };
         let appended = match response {
             // It has overtaken the one before it. Openraft would take that for a lost entry.
-            Ok(AppendEntriesResponse::Conflict)
-                if is_early && !mutant::active(Mutant::EarlyConflictPassedOn) =>
-            {
+            Ok(AppendEntriesResponse::Conflict) if is_early && !mutant::active(Mutant::EarlyConflictPassedOn) => {
                 Err(network_error(&io::Error::other("a message came too early")))
             }
             response => response.map(|response| response.into_stream_result(before, last)),
@@ -214,8 +197,7 @@ impl Link {
         if let Some(heartbeat) = heartbeat.filter(|_| self.distance() > interval) {
             sleep(interval).await;
             while since.elapsed() < self.distance() {
-                let _ignored =
-                    tokio::join!(self.append(heartbeat.clone(), interval), sleep(interval));
+                let _ignored = tokio::join!(self.append(heartbeat.clone(), interval), sleep(interval));
             }
         }
         pending().await

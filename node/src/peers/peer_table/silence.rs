@@ -22,10 +22,7 @@ impl Silence {
         let since = self.since.get_or_insert_with(Instant::now);
         if !self.logged && since.elapsed() >= timeout.saturating_mul(TIMEOUTS) {
             self.logged = true;
-            tracing::warn!(
-                peer,
-                "the peer does not answer: {reason}; see `quorate cluster status`"
-            );
+            tracing::warn!(peer, "the peer does not answer: {reason}; see `quorate cluster status`");
         }
     }
 

@@ -11,10 +11,7 @@ fn a_peer_that_moved_is_found_through_another_peer() {
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
     table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
-    let member = Member {
-        address: "old:7101".to_owned(),
-        ..Member::default()
-    };
+    let member = Member { address: "old:7101".to_owned(), ..Member::default() };
     let possible = table.possible_addresses(3, &member);
     assert_eq!(possible, ["old:7101", "new:7101"]);
     let round_trip = Duration::ZERO;

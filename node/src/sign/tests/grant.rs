@@ -16,9 +16,7 @@ async fn start(count: u64, curve: Curve, signatures: SignatureMode) -> (World, S
     let secret = SecretKey::generate(curve).unwrap();
     let mut enrollment = world::enrollment(secret.public_key(), signatures);
     enrollment.policy.operations = [OperationName::FailingNoop].into();
-    world
-        .command(OperatorCommand::Enroll(Box::new(enrollment)))
-        .await;
+    world.command(OperatorCommand::Enroll(Box::new(enrollment))).await;
     (world, secret)
 }
 
@@ -43,24 +41,16 @@ fn allow(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> PolicyDecision {
 }
 
 fn allowed_consensus(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> AllowedConsensus {
-    let PolicyDecision::Consensus(allowed) = allow(replica, key, bytes) else {
-        panic!("no allowed consensus message")
-    };
+    let PolicyDecision::Consensus(allowed) = allow(replica, key, bytes) else { panic!("no allowed consensus message") };
     allowed
 }
 
 fn allowed_other(decision: PolicyDecision) -> AllowedOther {
-    let PolicyDecision::Other(allowed) = decision else {
-        panic!("no other allowed message")
-    };
+    let PolicyDecision::Other(allowed) = decision else { panic!("no other allowed message") };
     allowed
 }
 
-async fn advance(
-    replica: &Replica,
-    key: &PublicKey,
-    bytes: Vec<u8>,
-) -> Result<GrantDecision, CommitError> {
+async fn advance(replica: &Replica, key: &PublicKey, bytes: Vec<u8>) -> Result<GrantDecision, CommitError> {
     let allowed = allowed_consensus(replica, key, bytes);
     replica.advance(allowed, soon()).await
 }
@@ -98,10 +88,7 @@ async fn a_grant_has_the_message_and_gets_one_signature() {
     let signature = secret.sign(&message);
     let signed = grant.into_signed(signature.clone()).unwrap();
     let released = release(replica, signed).await;
-    assert_eq!(
-        (released.signature(), released.entry()),
-        (&signature, entry)
-    );
+    assert_eq!((released.signature(), released.entry()), (&signature, entry));
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,28 +128,16 @@ async fn a_disabled_key_gets_no_grant_permit_or_record_r25() {
     let granted = grant(replica, key, attestation(10, 1)).await;
     let next = allowed_consensus(replica, key, attestation(11, 1));
     let operation = allowed_other(allow(replica, key, noop()));
-    let disable = OperatorCommand::Disable {
-        key: key.hash(),
-        generation: 1,
-    };
+    let disable = OperatorCommand::Disable { key: key.hash(), generation: 1 };
     world.command(disable).await;
     let signature = secret.sign(granted.message());
     let signed = granted.into_signed(signature).unwrap();
     let released = replica.release(signed, soon()).await.unwrap();
-    assert!(
-        matches!(released, ReleaseDecision::Refused(Refusal::Disabled)),
-        "{released:?}"
-    );
+    assert!(matches!(released, ReleaseDecision::Refused(Refusal::Disabled)), "{released:?}");
     let granted = replica.advance(next, soon()).await.unwrap();
-    assert!(
-        matches!(granted, GrantDecision::Refused(Refusal::Disabled)),
-        "{granted:?}"
-    );
+    assert!(matches!(granted, GrantDecision::Refused(Refusal::Disabled)), "{granted:?}");
     let permitted = replica.permit(operation, soon()).await.unwrap();
-    assert!(
-        matches!(permitted, PermitDecision::Refused(Refusal::Disabled)),
-        "{permitted:?}"
-    );
+    assert!(matches!(permitted, PermitDecision::Refused(Refusal::Disabled)), "{permitted:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,20 +187,14 @@ async fn a_grant_is_outstanding_until_its_signature_is_dropped() {
     let index = grant.entry().index;
     assert_eq!(replica.outstanding(), Some(index));
     let key = key.hash();
-    for command in [
-        OperatorCommand::Disable { key, generation: 1 },
-        OperatorCommand::Enable { key, generation: 2 },
-    ] {
+    for command in [OperatorCommand::Disable { key, generation: 1 }, OperatorCommand::Enable { key, generation: 2 }] {
         world.command(command).await;
     }
     let signature = secret.sign(grant.message());
     let signed = grant.into_signed(signature).unwrap();
     assert_eq!(replica.outstanding(), Some(index), "signed, not released");
     let released = release(replica, signed).await;
-    assert!(
-        released.entry().index > index,
-        "recorded after the commands"
-    );
+    assert!(released.entry().index > index, "recorded after the commands");
     assert_eq!(replica.outstanding(), Some(index), "released, not sent");
     drop(released);
     assert_eq!(replica.outstanding(), None);
@@ -305,8 +274,5 @@ async fn a_request_waits_until_the_new_leader_can_commit() {
         })
     });
     let (decision, _, _) = select_all(asked).await;
-    assert!(
-        matches!(decision, Ok(GrantDecision::Grant(_))),
-        "{decision:?}"
-    );
+    assert!(matches!(decision, Ok(GrantDecision::Grant(_))), "{decision:?}");
 }

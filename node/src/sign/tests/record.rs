@@ -11,28 +11,18 @@ async fn hsm_cluster() -> (World, TestSigner) {
 }
 
 fn released(replies: &[Reply]) -> Vec<Signature> {
-    let signed = replies
-        .iter()
-        .filter(|reply| matches!(reply, Reply::Signed { .. }));
+    let signed = replies.iter().filter(|reply| matches!(reply, Reply::Signed { .. }));
     signed.map(signature).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_random_test_signer_never_repeats_a_signature() {
     let (world, hsm) = hsm_cluster().await;
-    let one = signature(
-        &world
-            .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
-            .await,
-    );
+    let one = signature(&world.ask(1, sign_request(&hsm.key(), attestation(10, 1))).await);
     let other = TestSigner::deterministic(Curve::P256);
     world.enroll(&other.key(), SignatureMode::Recorded).await;
     hsm.key().verify(&attestation(10, 1), &one).unwrap();
-    let two = signature(
-        &world
-            .ask(1, sign_request(&hsm.key(), attestation(11, 1)))
-            .await,
-    );
+    let two = signature(&world.ask(1, sign_request(&hsm.key(), attestation(11, 1))).await);
     assert_ne!(one.as_raw()[..32], two.as_raw()[..32], "k repeats");
     assert_eq!(hsm.signed(), 2);
 }
@@ -41,44 +31,26 @@ async fn the_random_test_signer_never_repeats_a_signature() {
 async fn simultaneous_equal_requests_get_one_signature_p2() {
     let (world, hsm) = hsm_cluster().await;
     for level in 10..20 {
-        let asked =
-            (0..24).map(|n| world.ask(n % 3 + 1, sign_request(&hsm.key(), attestation(level, 1))));
+        let asked = (0..24).map(|n| world.ask(n % 3 + 1, sign_request(&hsm.key(), attestation(level, 1))));
         let replies = futures_util::future::join_all(asked).await;
         let signatures = released(&replies);
         assert_eq!(signatures.len(), 24, "{replies:?}");
         assert!(signatures.iter().all(|other| *other == signatures[0]));
-        hsm.key()
-            .verify(&attestation(level, 1), &signatures[0])
-            .unwrap();
+        hsm.key().verify(&attestation(level, 1), &signatures[0]).unwrap();
     }
-    assert!(
-        hsm.signed() > 10,
-        "no race ever happened, so nothing was tested"
-    );
+    assert!(hsm.signed() > 10, "no race ever happened, so nothing was tested");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_repeat_gets_the_recorded_signature_after_a_failover_p3() {
     let (world, hsm) = hsm_cluster().await;
-    let first = signature(
-        &world
-            .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
-            .await,
-    );
+    let first = signature(&world.ask(1, sign_request(&hsm.key(), attestation(10, 1))).await);
     hsm.hang().await;
     let leader = world.leader().await;
     world.cut(leader);
     for node in (1..=3).filter(|node| *node != leader) {
-        let reply = world
-            .ask(node, sign_request(&hsm.key(), attestation(10, 1)))
-            .await;
-        assert_eq!(
-            reply,
-            Reply::Signed {
-                signature: first.clone(),
-                replayed: true
-            }
-        );
+        let reply = world.ask(node, sign_request(&hsm.key(), attestation(10, 1))).await;
+        assert_eq!(reply, Reply::Signed { signature: first.clone(), replayed: true });
     }
     assert_eq!(hsm.signed(), 1);
 }
@@ -91,10 +63,7 @@ async fn watermarks_and_signatures_survive_a_power_cut_of_all() {
     world.cut_power(&[hsm.shared()]).await;
     let conflict = refusal(&world.ask(1, request(2)).await);
     assert!(matches!(conflict, Refusal::Conflict { .. }), "{conflict:?}");
-    let repeated = Reply::Signed {
-        signature: first,
-        replayed: true,
-    };
+    let repeated = Reply::Signed { signature: first, replayed: true };
     assert_eq!(world.ask(1, request(1)).await, repeated);
 }
 
@@ -102,32 +71,14 @@ async fn watermarks_and_signatures_survive_a_power_cut_of_all() {
 async fn a_lost_signature_is_replaced_by_the_first_recorded_one_r14() {
     let (world, hsm) = hsm_cluster().await;
     hsm.fail(true);
-    let reply = world
-        .ask(1, sign_request(&hsm.key(), attestation(10, 1)))
-        .await;
+    let reply = world.ask(1, sign_request(&hsm.key(), attestation(10, 1))).await;
     assert_eq!(reply.reason(), Some("cannot_sign"));
     assert_eq!(hsm.signed(), 1, "signed, then lost");
     hsm.fail(false);
-    let conflict = world
-        .ask(2, sign_request(&hsm.key(), attestation(10, 2)))
-        .await;
-    assert!(
-        matches!(refusal(&conflict), Refusal::Conflict { .. }),
-        "the level and round are not freed"
-    );
-    let winner = signature(
-        &world
-            .ask(2, sign_request(&hsm.key(), attestation(10, 1)))
-            .await,
-    );
-    assert_eq!(
-        signature(
-            &world
-                .ask(3, sign_request(&hsm.key(), attestation(10, 1)))
-                .await
-        ),
-        winner
-    );
+    let conflict = world.ask(2, sign_request(&hsm.key(), attestation(10, 2))).await;
+    assert!(matches!(refusal(&conflict), Refusal::Conflict { .. }), "the level and round are not freed");
+    let winner = signature(&world.ask(2, sign_request(&hsm.key(), attestation(10, 1))).await);
+    assert_eq!(signature(&world.ask(3, sign_request(&hsm.key(), attestation(10, 1))).await), winner);
 }
 
 #[tokio::test(start_paused = true)]
@@ -175,10 +126,7 @@ async fn an_overtaken_grant_releases_nothing() {
         tokio::join!(later, resume).0
     };
     let (earlier, later) = tokio::join!(earlier, later);
-    assert!(
-        matches!(refusal(&earlier), Refusal::Overtaken { .. }),
-        "{earlier:?}"
-    );
+    assert!(matches!(refusal(&earlier), Refusal::Overtaken { .. }), "{earlier:?}");
     assert_eq!(earlier.http().status(), 409);
     signature(&later);
 }
@@ -209,9 +157,6 @@ async fn no_fault_releases_a_second_signature_p2() {
         }
         let signatures = released(&replies);
         assert!(signatures.len() >= 3, "round {round}: {replies:?}");
-        assert!(
-            signatures.iter().all(|other| *other == signatures[0]),
-            "round {round}"
-        );
+        assert!(signatures.iter().all(|other| *other == signatures[0]), "round {round}");
     }
 }

@@ -42,12 +42,9 @@ fn of_cargo(selection: &str) -> Result<Vec<Test>> {
     for line in built.lines() {
         let message: Value = serde_json::from_str(line)?;
         let text = |pointer| message.pointer(pointer).and_then(Value::as_str);
-        let (Some(Value::Bool(true)), Some(program), Some(target), Some(manifest)) = (
-            message.pointer("/profile/test"),
-            text("/executable"),
-            text("/target/name"),
-            text("/manifest_path"),
-        ) else {
+        let (Some(Value::Bool(true)), Some(program), Some(target), Some(manifest)) =
+            (message.pointer("/profile/test"), text("/executable"), text("/target/name"), text("/manifest_path"))
+        else {
             continue;
         };
         let list = output(Command::new(program).args(["--list", "--format", "terse"]))?;
@@ -82,9 +79,7 @@ fn of_chaos(chaos: &Path, results: &Path) -> Result<Vec<Test>> {
         Test::new(format!("chaos-operator::{name}"), chaos, words)
     }));
     let report = ["-c", r#"exec "$0" report "$1"/*.json"#].map(OsStr::new);
-    let report = report
-        .into_iter()
-        .chain([chaos, results].map(Path::as_os_str));
+    let report = report.into_iter().chain([chaos, results].map(Path::as_os_str));
     tests.push(Test::new(plan::REPORT, "sh", report));
     Ok(tests)
 }

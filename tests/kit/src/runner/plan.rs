@@ -28,10 +28,7 @@ pub(crate) const OPERATORS: [(&str, &str); 5] = [
         "a restored node meets the cluster that has recovered it",
         "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",
     ),
-    (
-        "a reinstalled node runs the script again",
-        "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1",
-    ),
+    ("a reinstalled node runs the script again", "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1"),
     (
         "the first node is restored to the time when it was alone",
         "1 script 1; 2 wait 1; 3 invite 1,2,3; 4 restore 1 @2; 5 invite 3,4",
@@ -80,12 +77,8 @@ const REST: &[&str] = &[
 ];
 
 /// The exceptions: the fault tests of `make test`.
-const QUICK: &[&str] = &[
-    "chaos-operator::a re",
-    "chaos-run::power cut of",
-    "chaos-sim::--seed 1 ",
-    "chaos-sim::--theme shares",
-];
+const QUICK: &[&str] =
+    &["chaos-operator::a re", "chaos-run::power cut of", "chaos-sim::--seed 1 ", "chaos-sim::--theme shares"];
 
 /// These keep a core busy.
 const COMPUTES: &[&str] = &["chaos-", "simulation::", "examples"];
@@ -157,11 +150,7 @@ fn lists(list: &[&str], name: &str) -> bool {
 /// Checks that each entry fits one of these tests, so that a new name moves no test to another list.
 pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
     let is_old = |start: &&&str| !names.clone().any(|name| name.starts_with(**start));
-    match [REST, QUICK, COMPUTES, WAITS, LONG]
-        .into_iter()
-        .flatten()
-        .find(is_old)
-    {
+    match [REST, QUICK, COMPUTES, WAITS, LONG].into_iter().flatten().find(is_old) {
         Some(start) => Err(format!("no test begins with {start:?}; update {}", file!())),
         None => Ok(()),
     }

@@ -88,13 +88,7 @@ impl Test {
             .stdout(out.try_clone()?)
             .stderr(out)
             .spawn()?;
-        Ok(Running {
-            test: self,
-            child,
-            started: Instant::now(),
-            log: log.to_owned(),
-            stopped: None,
-        })
+        Ok(Running { test: self, child, started: Instant::now(), log: log.to_owned(), stopped: None })
     }
 }
 
@@ -109,10 +103,7 @@ impl Running {
             (_, Some((_, why))) => Outcome::Failed(why.clone()),
             (None, None) => {
                 if self.started.elapsed() > self.test.limit {
-                    self.stop(&format!(
-                        "it hung, and was ended after {:?}",
-                        self.test.limit
-                    ));
+                    self.stop(&format!("it hung, and was ended after {:?}", self.test.limit));
                 }
                 return Ok(None);
             }

@@ -27,10 +27,7 @@ impl Places {
     pub(crate) fn new(cores: usize, jobs: Option<NonZeroUsize>) -> Self {
         // More clusters than these would wait for one disk.
         let cores = cores.min(8);
-        Self {
-            all: jobs.map_or(3 * cores, NonZeroUsize::get),
-            computing: cores,
-        }
+        Self { all: jobs.map_or(3 * cores, NonZeroUsize::get), computing: cores }
     }
 
     fn may_start(self, test: &Test, running: &[Running], waiting: usize) -> bool {
@@ -96,11 +93,7 @@ mod tests {
         test
     }
 
-    async fn outcomes(
-        tests: Vec<Test>,
-        dir: &Path,
-        stop: impl Future<Output = ()>,
-    ) -> Vec<(String, Outcome)> {
+    async fn outcomes(tests: Vec<Test>, dir: &Path, stop: impl Future<Output = ()>) -> Vec<(String, Outcome)> {
         let mut all = Vec::new();
         let report = |ended: Ended| all.push((ended.name, ended.outcome));
         let places = Places::new(1, NonZeroUsize::new(2));
@@ -137,10 +130,7 @@ mod tests {
             ("c".to_owned(), Outcome::Skipped("no FUSE".to_owned())),
             failed("d", "exit status: 4"),
         ];
-        assert_eq!(
-            outcomes(tests.into(), dir.path(), pending()).await,
-            expected
-        );
+        assert_eq!(outcomes(tests.into(), dir.path(), pending()).await, expected);
     }
 
     #[tokio::test]
@@ -168,11 +158,8 @@ mod tests {
     #[tokio::test]
     async fn tests_run_together_and_the_report_after_them() {
         let dir = tempfile::tempdir().unwrap();
-        let tests = [
-            (plan::REPORT, "test -e done"),
-            ("a", "until [ -e b ]; do sleep 0.1; done; touch done"),
-            ("b", "touch b"),
-        ];
+        let tests =
+            [(plan::REPORT, "test -e done"), ("a", "until [ -e b ]; do sleep 0.1; done; touch done"), ("b", "touch b")];
         let tests = tests.map(|(name, script)| shell(name, script, dir.path()));
         let all = outcomes(tests.into(), dir.path(), pending()).await;
         assert_eq!(all.iter().filter(|it| it.1 == Outcome::Passed).count(), 3);

@@ -25,11 +25,7 @@ impl Rig {
         }
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
-        Some(Self {
-            control: mount.control(),
-            mount,
-            directory,
-        })
+        Some(Self { control: mount.control(), mount, directory })
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -41,12 +37,7 @@ impl Rig {
     }
 
     pub(crate) fn create(&self, name: &str) -> File {
-        OpenOptions::new()
-            .create_new(true)
-            .read(true)
-            .write(true)
-            .open(self.path(name))
-            .unwrap()
+        OpenOptions::new().create_new(true).read(true).write(true).open(self.path(name)).unwrap()
     }
 
     /// Creates a file whose content and name are durable in every mode.
@@ -73,9 +64,7 @@ impl Rig {
 
 /// Returns whether this machine can mount FUSE file systems. Prints a message if not.
 pub(crate) fn possible() -> bool {
-    lossyfs::available()
-        .inspect_err(|error| test_kit::skip(&error.to_string()))
-        .is_ok()
+    lossyfs::available().inspect_err(|error| test_kit::skip(&error.to_string())).is_ok()
 }
 
 pub(crate) fn is_root() -> bool {

@@ -22,10 +22,7 @@ pub(super) async fn listen(at: SocketAddr) -> TcpListener {
     }
 }
 
-pub(super) async fn start_on(
-    data_dir: DataDir,
-    listener: TcpListener,
-) -> Result<Cluster, ExitError> {
+pub(super) async fn start_on(data_dir: DataDir, listener: TcpListener) -> Result<Cluster, ExitError> {
     let address = listener.local_addr().unwrap().to_string();
     let transport = TlsTransport::new(data_dir.identity().key(), listener).unwrap();
     Cluster::start(Setup {
@@ -49,11 +46,7 @@ pub(super) async fn free(directory: &Path) {
         if !locked {
             return;
         }
-        assert!(
-            Instant::now() < ends,
-            "{} is still open",
-            directory.display()
-        );
+        assert!(Instant::now() < ends, "{} is still open", directory.display());
         sleep(Duration::from_millis(10)).await;
     }
 }
