@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use raft_store::state::KEYS_MAX;
+use rules::state::KEYS_MAX;
 use tezos::{Curve, SecretKey};
 
 use crate::world::{CHAIN, World};

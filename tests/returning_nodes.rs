@@ -12,7 +12,7 @@ use node::cluster::card_at;
 use node::peers::tls_transport::call_as_nobody;
 use node::peers::transport::RequestKind;
 use raft_store::codec;
-use raft_store::member::Fingerprint;
+use rules::member::Fingerprint;
 use tezos::Curve;
 use tokio::time::sleep;
 

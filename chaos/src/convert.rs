@@ -1,7 +1,7 @@
 //! Converts the node's types to those of the checker.
 
 use checker::history::{Kind, SignatureMode};
-use raft_store::state;
+use rules::state;
 
 /// Converts a kind of message.
 #[must_use]

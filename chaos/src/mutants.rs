@@ -9,7 +9,7 @@ use std::io::{self, Write as _};
 use std::thread;
 use std::time::Duration;
 
-use raft_store::mutant::{Mutant, activate};
+use rules::mutant::{Mutant, activate};
 
 use crate::results::{MutantResult, Origin, Results, Tally, results_dir};
 use crate::sim::plan::Theme;

@@ -6,8 +6,8 @@ use std::fmt::Debug;
 use checker::history::{Entry, Event, HighWatermark, Kind};
 use node::audit::AuditFile;
 use raft_store::audit::{AuditEvent, AuditSink as _, AuditedWatermark};
-use raft_store::member::Fingerprint;
 use raft_store::types::EntryId;
+use rules::member::Fingerprint;
 use tezos::{ChainId, Curve, Digest, Level, LevelRound, PublicKeyHash, Round, SecretKey, Signature};
 
 const NODE: u64 = 3;

@@ -4,7 +4,7 @@ use std::env;
 use std::thread;
 
 use chaos::mutants::{Options, search};
-use raft_store::mutant::{Mutant, activate, active};
+use rules::mutant::{Mutant, activate, active};
 
 /// The number of seeds for each mutant, from `make chaos-mutants SEEDS=100`.
 const SEEDS: &str = "QUORATE_MUTANT_SEEDS";

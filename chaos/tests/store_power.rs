@@ -17,29 +17,22 @@ mod archive;
 #[path = "store_power/interrupted.rs"]
 mod interrupted;
 
-use std::{
-    env,
-    io::{BufRead as _, BufReader},
-    path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
-    thread,
-    time::Duration,
-};
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+use std::{env, thread};
 
 use lossyfs::{Control, Mount, Options, Order, Survival, When};
-use openraft::{
-    RaftLogReader as _,
-    entry::RaftEntry as _,
-    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
-};
-use raft_store::{
-    audit::Auditor,
-    command::{Action, OperatorCommand as StoredCommand, Proposal},
-    data_dir::{DataDir, DataDirError},
-    types::{Entry, EntryPayload, LogId, SnapshotMeta, Vote},
-};
+use openraft::RaftLogReader as _;
+use openraft::entry::RaftEntry as _;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use raft_store::audit::Auditor;
+use raft_store::data_dir::{DataDir, DataDirError};
+use raft_store::types::{Entry, EntryPayload, LogId, SnapshotMeta, Vote};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use rules::command::{Action, OperatorCommand as StoredCommand, Proposal};
 use tempfile::TempDir;
 use tokio::sync::Mutex;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use raft_store::command::Refusal;
-use raft_store::state::EnrolledKey;
+use rules::command::Refusal;
+use rules::state::EnrolledKey;
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound};
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ mod code;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-use raft_store::member::Member;
+use rules::member::Member;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 

@@ -5,8 +5,8 @@
 mod latency;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use raft_store::state::{EnrolledKey, WatermarkState};
 use raft_store::state_machine::StateRef;
+use rules::state::{EnrolledKey, WatermarkState};
 use tezos::PublicKeyHash;
 
 use crate::admin::{Admin, NodeReport, Outlook, Status, duration, leader_clock, status};

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
-use raft_store::state::EnrolledKey;
+use rules::state::EnrolledKey;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tezos::Signature;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use raft_store::policy::{ProveRequest, StopRequest};
+use rules::policy::{ProveRequest, StopRequest};
 use serde::{Deserialize, Serialize};
 use tezos::{Digest, PublicKeyHash, Signature};
 

@@ -28,12 +28,12 @@ pub(crate) mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::command::Refusal;
-use raft_store::mutant::{self, Mutant};
-use raft_store::policy::{self, AllowedConsensus, AllowedOther, PolicyDecision};
 use raft_store::replica::{GrantDecision, PermitDecision, ReleaseDecision, Replica};
 use raft_store::runtime;
-use raft_store::state::State;
+use rules::command::Refusal;
+use rules::mutant::{self, Mutant};
+use rules::policy::{self, AllowedConsensus, AllowedOther, PolicyDecision};
+use rules::state::State;
 use tezos::PublicKeyHash;
 use tezos::message::SignableMessage;
 use tokio::sync::{Semaphore, oneshot};

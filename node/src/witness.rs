@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raft_store::state::{EnrolledKey, State};
+use rules::state::{EnrolledKey, State};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
 

@@ -11,11 +11,11 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use openraft::LogIdOptionExt as _;
+use rules::command::{Action, Proposal};
+use rules::member::Fingerprint;
 use serde::{Serialize, Serializer};
 use tezos::{ChainId, Digest, Kind, LevelRound, PublicKeyHash, Signature};
 
-use crate::command::{Action, Proposal};
-use crate::member::Fingerprint;
 use crate::types::{Entry, EntryId, EntryPayload, LogId, Vote};
 
 /// A receiver of audit events. It must be quick and must not panic, because consensus and signing

@@ -3,22 +3,18 @@
 //! A node cannot notice that its disk went back in time, or that a copy of it is running: its own
 //! files are intact. Its peers can, because they remember what it said before.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use rules::member::Fingerprint;
+use rules::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
-use crate::{
-    codec::as_form,
-    member::Fingerprint,
-    mutant::{self, Mutant},
-    state_machine::StateHash,
-    types::{LogId, Vote, covers, holds, or_none},
-};
+use crate::codec::as_form;
+use crate::state_machine::StateHash;
+use crate::types::{LogId, Vote, covers, holds, or_none};
 
 /// One start of a node. It is counted and synced before anything else happens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,18 +1,15 @@
 //! The identity of a node: its key and its cluster.
 
-use std::{collections::BTreeMap, fmt, io};
+use std::collections::BTreeMap;
+use std::{fmt, io};
 
-use ring::{
-    digest::{SHA256, digest},
-    signature::{Ed25519KeyPair, KeyPair as _},
-};
+use ring::digest::{SHA256, digest};
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
+use rules::member::{Fingerprint, Member};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::{
-    codec::{self, CodecError},
-    member::{Fingerprint, Member},
-};
+use crate::codec::{self, CodecError};
 
 /// The DER encoding of an Ed25519 `SubjectPublicKeyInfo` (RFC 8410) before the 32 bytes of the key.
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];

@@ -14,19 +14,18 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 pub use grant::{
     BakerRequest, Grant, GrantDecision, PartGrant, Permit, PermitDecision, ReleaseDecision, Released, SignatureError,
     Signed,
 };
+use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
+use rules::command::{Action, Advance, OperatorCommand, PermitRequest};
+use rules::policy::{AllowedConsensus, AllowedOther};
+use tokio::time::Instant;
 
 use crate::audit::Auditor;
-use crate::command::{Action, Advance, OperatorCommand, PermitRequest};
-use crate::policy::{AllowedConsensus, AllowedOther};
 use crate::state_machine::{Raft, StateReader, StateRef};
-use outstanding::{Outstanding, Ticket};
 
 /// This node's replica of the Raft state. It commits entries and issues grants. Cheap to clone.
 #[derive(Clone)]
@@ -77,14 +76,14 @@ impl Replica {
     ///
     /// An operation or a proof of possession compiles:
     /// ```
-    /// use raft_store::{policy::AllowedOther, replica::Replica};
+    /// use {raft_store::replica::Replica, rules::policy::AllowedOther};
     /// async fn request(replica: Replica, allowed: AllowedOther) {
     ///     let _ = replica.permit(allowed, tokio::time::Instant::now()).await;
     /// }
     /// ```
     /// A consensus message does not:
     /// ```compile_fail,E0308
-    /// use raft_store::{policy::AllowedConsensus, replica::Replica};
+    /// use {raft_store::replica::Replica, rules::policy::AllowedConsensus};
     /// async fn request(replica: Replica, allowed: AllowedConsensus) {
     ///     let _ = replica.permit(allowed, tokio::time::Instant::now()).await;
     /// }
@@ -100,7 +99,7 @@ impl Replica {
         grant::decide_other(allowed, ticket, committed)
     }
 
-    /// Releases a signature. If the key has [recorded](crate::state::SignatureMode::Recorded)
+    /// Releases a signature. If the key has [recorded](rules::state::SignatureMode::Recorded)
     /// signatures, this first commits it, and returns the one that was recorded first.
     ///
     /// # Errors

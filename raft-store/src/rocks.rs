@@ -9,31 +9,25 @@
 mod torn;
 mod wal;
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    sync::{Arc, mpsc},
-    time::Instant,
-};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::time::Instant;
 
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode, Options,
     WriteBatch,
 };
 
-use crate::{
-    database::{
-        Database, Log, Rows, StoreError,
-        check::Found,
-        progress::{Job, Progress},
-        rows::{Batch, Family, Write},
-    },
-    disk,
-    rollback_guard::RollbackGuard,
-    snapshot::SnapshotFile,
-    types::SnapshotMeta,
-    worker::Worker,
-};
+use crate::database::check::Found;
+use crate::database::progress::{Job, Progress};
+use crate::database::rows::{Batch, Family, Write};
+use crate::database::{Database, Log, Rows, StoreError};
+use crate::disk;
+use crate::rollback_guard::RollbackGuard;
+use crate::snapshot::SnapshotFile;
+use crate::types::SnapshotMeta;
+use crate::worker::Worker;
 
 /// Above this number of bytes, RocksDB writes tables so that it can delete the oldest write-ahead
 /// logs.

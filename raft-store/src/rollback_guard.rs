@@ -4,17 +4,17 @@
 //! node refuses a database that has less than the guard. The guard is written every [`INTERVAL`],
 //! and requests do not wait for it. A loss of newer data is not noticed.
 
-use std::{io, path::Path, time::Duration};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
 
+use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    codec::{self, as_form},
-    database::DurableExtent,
-    disk,
-    member::Fingerprint,
-    types::{LogId, Vote, covers, holds, or_none},
-};
+use crate::codec::{self, as_form};
+use crate::database::DurableExtent;
+use crate::disk;
+use crate::types::{LogId, Vote, covers, holds, or_none};
 
 /// How often the guard is written, if anything has changed.
 pub const INTERVAL: Duration = Duration::from_millis(250);

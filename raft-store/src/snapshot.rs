@@ -4,18 +4,14 @@
 //!
 //! **Invariant:** a snapshot is never replaced by an older one, also if that is finished later.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use parking_lot::Mutex;
 
-use crate::{
-    codec::{self, CodecError, FORMAT},
-    disk,
-    types::{LogId, SnapshotMeta},
-};
+use crate::codec::{self, CodecError, FORMAT};
+use crate::disk;
+use crate::types::{LogId, SnapshotMeta};
 
 /// The snapshot of a data directory.
 #[derive(Debug)]

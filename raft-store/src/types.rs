@@ -3,10 +3,9 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use rules::command::{ApplyOutcome, Proposal};
+use rules::member::Member;
 use serde::{Deserialize, Serialize};
-
-use crate::command::{ApplyOutcome, Proposal};
-use crate::member::Member;
 
 openraft::declare_raft_types!(
     /// openraft's configuration. A term has at most one leader, which is easier to audit.

@@ -18,20 +18,17 @@ mod entries;
 #[path = "kill_store/interrupted.rs"]
 mod interrupted;
 
-use std::{
-    env, fs,
-    io::{BufRead as _, BufReader},
-    os::unix::process::ExitStatusExt as _,
-    path::Path,
-    process::{Child, Command, Stdio},
-};
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::{env, fs};
 
 use entries::{id, large_entry, meta, vote};
-use openraft::{
-    RaftLogReader as _,
-    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
-};
-use raft_store::{audit::Auditor, data_dir::DataDir};
+use openraft::RaftLogReader as _;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use raft_store::audit::Auditor;
+use raft_store::data_dir::DataDir;
 use tokio::sync::Mutex;
 
 const DATA_DIR: &str = "QUORATE_TEST_DATA_DIR";

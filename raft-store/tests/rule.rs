@@ -7,7 +7,6 @@
     clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
     clippy::expect_used,
-    clippy::too_many_lines,
     reason = "a test fails by panicking, and a table is read from top to bottom"
 )]
 

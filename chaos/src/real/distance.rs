@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use futures_util::future::join_all;
-use raft_store::state::SignatureMode;
+use rules::state::SignatureMode;
 use tezos::{Kind, Level, LevelRound, Round};
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use checker::history::{Event, Key, Line, SignatureMode};
 use node::keys::share_file::{Locked, ShareFile};
 use raft_store::disk;
-use raft_store::state;
+use rules::state;
 use tezos::{ChainId, Curve, PublicKey, SecretKey, Sharing, SharingError};
 
 use super::error::ScenarioError;

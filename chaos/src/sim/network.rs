@@ -11,7 +11,7 @@ use std::time::Duration;
 use node::peers::pins::PinSet;
 use node::peers::transport::{PACKET_MAX, PeerService, RequestKind};
 use parking_lot::Mutex;
-use raft_store::member::Fingerprint;
+use rules::member::Fingerprint;
 
 use super::dice::{Dice, RngStream};
 use super::fault_point::ProcessRun;

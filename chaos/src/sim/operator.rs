@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use checker::history::{Action, OperatorReply};
 use cli::dev::message::consensus;
-use raft_store::command::{Edit, Enrollment, OperatorCommand, Refusal};
-use raft_store::state::SignatureMode;
+use rules::command::{Edit, Enrollment, OperatorCommand, Refusal};
+use rules::state::SignatureMode;
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::sleep;
 
@@ -130,7 +130,7 @@ impl Operator {
     /// Makes the log longer, with commands that change nothing.
     pub async fn add_entries(&self, count: u64) {
         let machine = self.sender.world.leader().unwrap_or(Machine(1));
-        let command = OperatorCommand::Format { format: raft_store::command::FORMAT };
+        let command = OperatorCommand::Format { format: rules::command::FORMAT };
         let proposals = (0..count).map(|_| self.sender.propose(machine, &command));
         futures_util::future::join_all(proposals).await;
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raft_store::state::SignatureMode;
+use rules::state::SignatureMode;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Curve, Level, LevelRound, PublicKeyHash, Round};
 

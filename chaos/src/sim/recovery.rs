@@ -13,8 +13,8 @@ use checker::history::Event;
 use cli::dev::message::consensus;
 use cli::recovery::{FirstLevels, MARGIN, OldCluster, export_disk};
 use node::admin::WatermarkExport;
-use raft_store::command::OperatorCommand;
 use raft_store::identity::ClusterState;
+use rules::command::OperatorCommand;
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::sleep;
 

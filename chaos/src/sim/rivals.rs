@@ -10,8 +10,8 @@ mod stranger;
 use std::sync::Arc;
 
 use checker::history::Event;
-use raft_store::command::{Edit, OperatorCommand};
-use raft_store::state::Chains;
+use rules::command::{Edit, OperatorCommand};
+use rules::state::Chains;
 use tezos::Level;
 use tokio::time::sleep;
 

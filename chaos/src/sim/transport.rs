@@ -11,7 +11,7 @@ use node::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
 };
 use raft_store::codec::MAX_FRAME;
-use raft_store::member::{Fingerprint, Member};
+use rules::member::{Fingerprint, Member};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use raft_store::data_dir::DataDirError;
 use raft_store::identity::{ClusterState, NodeKey};
 use raft_store::memory::MemoryDisk;
-use raft_store::state::SignatureMode;
+use rules::state::SignatureMode;
 use tokio::time::sleep;
 
 use super::dice::{Dice, RngStream};

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use lossyfs::{Options, Survival, When};
-use raft_store::{data_dir::DataDir, disk};
+use raft_store::data_dir::DataDir;
+use raft_store::disk;
 
 use crate::archive::{releases, state, unpack};
 use crate::{Machine, Running, TURN, look};

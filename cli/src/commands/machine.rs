@@ -14,7 +14,7 @@ use node::exit::{Exit, ExitError};
 use node::run::harden;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
-use raft_store::member::Member;
+use rules::member::Member;
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Signal, geteuid, kill_process};
 use tokio::time::{Instant, sleep};

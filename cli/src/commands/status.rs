@@ -6,7 +6,7 @@ use std::time::Duration;
 use node::admin::{AdminClient, NodeReport, Status, duration};
 use node::exit::ExitError;
 use raft_store::hello::Power;
-use raft_store::state::NodeStatus;
+use rules::state::NodeStatus;
 use tokio::time::{Instant, sleep};
 
 use super::{output, with_node};

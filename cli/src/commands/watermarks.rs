@@ -9,10 +9,10 @@ use std::thread;
 use clap::{Subcommand, ValueEnum};
 use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
-use raft_store::command::OperatorCommand;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
-use raft_store::state::Chains;
+use rules::command::OperatorCommand;
+use rules::state::Chains;
 use tezos::PublicKeyHash;
 
 use super::key::change::Raise;

@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use raft_store::command::{Edit, Enrollment};
-use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
+use rules::command::{Edit, Enrollment};
+use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 
 /// Formats a policy, one setting per line.
 pub fn policy(policy: &Policy) -> Vec<String> {

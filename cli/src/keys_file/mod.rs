@@ -7,8 +7,8 @@ pub mod warnings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::input;
-use raft_store::command::{Edit, Enrollment};
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use rules::command::{Edit, Enrollment};
+use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
 

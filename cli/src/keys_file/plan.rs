@@ -4,11 +4,8 @@
 //! not list.
 
 use node::admin::KeyReports;
-use raft_store::command::{
-    Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal,
-};
-use raft_store::rules;
-use raft_store::state::{KEYS_MAX, State};
+use rules::command::{Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal};
+use rules::state::{KEYS_MAX, State};
 use tezos::PublicKeyHash;
 
 use super::{DeclaredKey, describe};
@@ -130,7 +127,7 @@ fn steps(now: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use raft_store::state::{Chains, KeyRole, SignatureMode};
+    use rules::state::{Chains, KeyRole, SignatureMode};
     use tezos::{ChainId, Curve, Kind, Level, Round, SecretKey};
 
     use super::*;

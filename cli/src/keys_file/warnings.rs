@@ -1,8 +1,8 @@
 //! Finds changes of keys that are allowed, but cost a baker signatures.
 
 use node::admin::KeyReports;
-use raft_store::command::OperatorCommand;
-use raft_store::state::{EnrolledKey, KeyRole, State};
+use rules::command::OperatorCommand;
+use rules::state::{EnrolledKey, KeyRole, State};
 use tezos::{Curve, Kind, OperationName};
 
 use super::plan;

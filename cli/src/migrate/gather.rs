@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_store::command::ImportedWatermark;
-use raft_store::state::Chains;
+use rules::command::ImportedWatermark;
+use rules::state::Chains;
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKeyHash, Round};
 
 use super::{ForeignWatermark, SourceSigner};

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use node::admin::{ExportedKey, WatermarkReport};
-use raft_store::state::Chains;
+use rules::state::Chains;
 use serde_json::{Value, json};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKeyHash, Round};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use node::admin::EXPORT_FORMAT;
-use raft_store::state::Chains;
+use rules::state::Chains;
 use serde::Deserialize;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 

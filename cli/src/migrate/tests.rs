@@ -1,6 +1,6 @@
 //! Tests importing and exporting the files of other signers.
 
-use raft_store::command::ImportedWatermark;
+use rules::command::ImportedWatermark;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
 use super::*;

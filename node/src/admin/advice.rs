@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft_store::hello::Power;
-use raft_store::state::NodeStatus;
+use rules::state::NodeStatus;
 
 use super::signing::{Outlook, Signing};
 use super::types::{NodeReport, Status};

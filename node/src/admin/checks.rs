@@ -1,7 +1,7 @@
 //! What a node checks before it proposes an operator's command, because the rules of the log cannot know it.
 
-use raft_store::command::OperatorCommand;
-use raft_store::state::Chains;
+use rules::command::OperatorCommand;
+use rules::state::Chains;
 use tezos::PublicKeyHash;
 
 use super::{Admin, key_status};

@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raft_store::command::OperatorCommand;
-use raft_store::member::Fingerprint;
 use raft_store::replica::Committed;
 use raft_store::types::EntryId;
+use rules::command::OperatorCommand;
+use rules::member::Fingerprint;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tezos::{PublicKeyHash, Signature};

@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use raft_store::command::Refusal;
 use raft_store::replica::CommitError;
+use rules::command::Refusal;
 
 use super::types::ErrorBody;
 use crate::exit::ExitError;

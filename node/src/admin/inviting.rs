@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use raft_store::command::{ApplyOutcome, OperatorCommand};
 use raft_store::data_dir::DataDir;
-use raft_store::member::{Fingerprint, Member};
 use raft_store::replica::system_clock;
-use raft_store::state::NodeStatus;
+use rules::command::{ApplyOutcome, OperatorCommand};
+use rules::member::{Fingerprint, Member};
+use rules::state::NodeStatus;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raft_store::command::OperatorCommand;
-use raft_store::state::SignatureMode;
+use rules::command::OperatorCommand;
+use rules::state::SignatureMode;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::member::Fingerprint;
+use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

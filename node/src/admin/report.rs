@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use raft_store::hello::DiskHealth;
 use raft_store::identity::ClusterState;
-use raft_store::member::Member;
 use raft_store::replica::system_clock;
-use raft_store::state::NodeStatus;
+use rules::member::Member;
+use rules::state::NodeStatus;
 use tezos::PublicKeyHash;
 
 use super::signing::{Evidence, Outlook, Signing};
@@ -187,7 +187,7 @@ fn node(admin: &Admin, view: &View, id: u64, member: &Member) -> NodeReport {
         draining: capabilities.draining,
         power: capabilities.power,
         formats: match own {
-            true => (1..=raft_store::command::FORMAT).collect(),
+            true => (1..=rules::command::FORMAT).collect(),
             false => hello.map(|hello| hello.formats.clone()).unwrap_or_default(),
         },
     }

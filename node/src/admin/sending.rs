@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use raft_store::member::Fingerprint;
-use raft_store::state::NodeStatus;
+use rules::member::Fingerprint;
+use rules::state::NodeStatus;
 use tezos::PublicKeyHash;
 use tokio::task::spawn_blocking;
 

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
-use raft_store::state::{Chains, EnrolledKey, WatermarkState};
 use raft_store::state_machine::StateRef;
+use rules::state::{Chains, EnrolledKey, WatermarkState};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash};
 

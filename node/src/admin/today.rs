@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raft_store::state::{EnrolledKey, KeyRole};
 use raft_store::state_machine::StateRef;
+use rules::state::{EnrolledKey, KeyRole};
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 

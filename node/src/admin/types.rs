@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use raft_store::hello::Power;
-use raft_store::member::Fingerprint;
-use raft_store::state::{EnrolledKey, HighWatermark, NodeStatus, Policy, WatermarkState};
+use rules::member::Fingerprint;
+use rules::state::{EnrolledKey, HighWatermark, NodeStatus, Policy, WatermarkState};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 

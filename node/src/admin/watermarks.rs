@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use raft_store::data_dir::PeerRecords;
 use raft_store::disk;
-use raft_store::member::{Fingerprint, Member};
 use raft_store::replica::system_clock;
-use raft_store::state::{NodeStatus, State};
 use raft_store::state_machine::run_blocking;
+use rules::member::{Fingerprint, Member};
+use rules::state::{NodeStatus, State};
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::time::sleep;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use raft_store::command::Refusal;
-use raft_store::policy::{ProveRequest, Requester};
+use rules::command::Refusal;
+use rules::policy::{ProveRequest, Requester};
 use serde_json::json;
 use tezos::{PublicKey, PublicKeyHash};
 

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::command::OperatorCommand;
-use raft_store::state::SignatureMode;
+use rules::command::OperatorCommand;
+use rules::state::SignatureMode;
 use tezos::{Curve, PublicKey, SecretKey, Signature};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

@@ -7,9 +7,9 @@ use std::num::NonZeroU16;
 use std::str::FromStr;
 
 use raft_store::identity::ClusterBinding;
-use raft_store::member::{Fingerprint, Member};
-use raft_store::rules::SIZES;
 use ring::digest::{SHA256, digest};
+use rules::SIZES;
+use rules::member::{Fingerprint, Member};
 use serde::{Deserialize, Serialize};
 use tezos::typed::trim;
 

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raft_store::codec::{self, CodecError};
-use raft_store::member::Member;
-use raft_store::mutant::{self, Mutant};
 use raft_store::runtime::within;
+use rules::member::Member;
+use rules::mutant::{self, Mutant};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use raft_store::codec;
 use raft_store::identity::ClusterBinding;
-use raft_store::member::Member;
-use raft_store::state::NodeStatus;
+use rules::member::Member;
+use rules::state::NodeStatus;
 use tokio::time::sleep;
 
 use super::Cluster;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
-use raft_store::mutant::{self, Mutant};
 use raft_store::types::Types;
+use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::capabilities::rank;

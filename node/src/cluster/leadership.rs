@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_store::command::{FORMAT, OperatorCommand};
-use raft_store::mutant::{self, Mutant};
 use raft_store::replica::Replica;
+use rules::command::{FORMAT, OperatorCommand};
+use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::capabilities::{better_leader, transfer_target};

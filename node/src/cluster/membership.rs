@@ -10,10 +10,10 @@ use std::sync::Arc;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::Precondition;
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
-use raft_store::member::Member;
-use raft_store::mutant::{self, Mutant};
-use raft_store::state::{NodeRecord, NodeStatus};
 use raft_store::types::{LogId, Membership, Types};
+use rules::member::Member;
+use rules::mutant::{self, Mutant};
+use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::member::RaftNode;
@@ -224,7 +224,7 @@ fn check_ready(
 
 #[cfg(test)]
 mod tests {
-    use raft_store::member::Fingerprint;
+    use rules::member::Fingerprint;
 
     use super::*;
     use NodeStatus::{Joining, Leaving, Removed, Voter};

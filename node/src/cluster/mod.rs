@@ -35,7 +35,7 @@ use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::replica::{Clock, Replica};
-use raft_store::state::State;
+use rules::state::State;
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

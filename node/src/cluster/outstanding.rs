@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_store::state::NodeStatus;
+use rules::state::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 

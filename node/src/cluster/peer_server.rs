@@ -11,8 +11,8 @@ use openraft::raft::AppendEntriesResponse;
 use raft_store::audit::AuditEvent;
 use raft_store::codec::{self, Request, Response};
 use raft_store::hello::Boot;
-use raft_store::member::Fingerprint;
 use raft_store::types::{LeaderId, Types};
+use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use raft_store::database::Log;
 use raft_store::hello::{Boot, Hello};
-use raft_store::mutant::{self, Mutant};
+use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;

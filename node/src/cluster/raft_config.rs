@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
-use raft_store::mutant::{self, Mutant};
+use rules::mutant::{self, Mutant};
 
 use crate::config::{Snapshots, Times};
 use crate::peers::link::SNAPSHOT_TIMEOUT;

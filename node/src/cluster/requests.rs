@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use raft_store::codec::{self, CodecError};
-use raft_store::command::{ApplyOutcome, OperatorCommand, Refusal};
 use raft_store::replica::{CommitError, Committed};
+use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;

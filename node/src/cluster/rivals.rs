@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_store::codec;
-use raft_store::command::Refusal;
-use raft_store::lost_cluster::Orders;
-use raft_store::member::Fingerprint;
-use raft_store::mutant::{self, Mutant};
-use raft_store::state::State;
+use rules::command::Refusal;
+use rules::lost_cluster::Orders;
+use rules::member::Fingerprint;
+use rules::mutant::{self, Mutant};
+use rules::state::State;
 use serde::{Deserialize, Serialize};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Level, PublicKeyHash};

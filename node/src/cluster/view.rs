@@ -6,9 +6,9 @@ pub(super) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft_store::member::Member;
-use raft_store::mutant::{self, Mutant};
-use raft_store::state::{NodeRecord, NodeStatus};
+use rules::member::Member;
+use rules::mutant::{self, Mutant};
+use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::Instant;
 
 use super::{Capabilities, StateCheck, peer_timeout, shares};

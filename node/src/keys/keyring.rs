@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use raft_store::state::{SignatureMode, State};
+use rules::state::{SignatureMode, State};
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::watch;
 

@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use raft_store::state::SignatureMode;
+use rules::state::SignatureMode;
 use tempfile::TempDir;
 use tezos::{Curve, SecretKey};
 

@@ -1,6 +1,6 @@
 //! What the chain says about a baker. An octez-node answers these requests from other machines by default.
 
-use raft_store::state::KeyRole;
+use rules::state::KeyRole;
 use serde::Deserialize;
 use serde_json::Value;
 use tezos::{Curve, Level, PublicKeyHash};

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raft_store::hello::Boot;
 use raft_store::identity::fingerprint_of;
-use raft_store::member::Fingerprint;
+use rules::member::Fingerprint;
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;

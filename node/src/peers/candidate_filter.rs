@@ -115,7 +115,7 @@ impl CandidateFilter {
 pub(crate) mod tests {
     use raft_store::data_dir::DataDir;
     use raft_store::hello::{Boot, DiskHealth, Power};
-    use raft_store::member::Fingerprint;
+    use rules::member::Fingerprint;
 
     use super::*;
     use crate::peers::peer_table::NumberedHello;

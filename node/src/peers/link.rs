@@ -21,9 +21,9 @@ use openraft::{OptionalSend, RaftLogReader as _, RaftNetworkFactory, RaftNetwork
 use raft_store::codec::{self, Request, Response};
 use raft_store::database::Log;
 use raft_store::hello::Boot;
-use raft_store::member::Member;
-use raft_store::mutant::{self, Mutant};
 use raft_store::types::{LogId, Types, Vote};
+use rules::member::Member;
+use rules::mutant::{self, Mutant};
 use tokio::sync::watch;
 
 use super::peer_table::{PeerState, PeerTable};

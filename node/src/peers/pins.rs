@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use raft_store::member::Fingerprint;
+use rules::member::Fingerprint;
 use rustls::{CertificateError, Error, OtherError};
 use tokio::sync::watch;
 

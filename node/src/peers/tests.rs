@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use raft_store::hello::Boot;
 use raft_store::identity::NodeKey;
-use raft_store::member::{Fingerprint, Member};
+use rules::member::{Fingerprint, Member};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::ServerName;
 use rustls::server::ServerSessionMemoryCache;

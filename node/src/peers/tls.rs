@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raft_store::identity::{NodeKey, fingerprint_of};
-use raft_store::member::Fingerprint;
+use rules::member::Fingerprint;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{ring::default_provider, verify_tls13_signature_with_raw_key};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use raft_store::hello::Boot;
-use raft_store::member::{Fingerprint, Member};
+use rules::member::{Fingerprint, Member};
 
 use super::pins::PinSet;
 

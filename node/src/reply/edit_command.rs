@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use raft_store::state::{Chains, EnrolledKey};
+use rules::state::{Chains, EnrolledKey};
 use tezos::{Ballot, ChainId, Kind, OperationName, PublicKeyHash};
 
 /// Writes commands for one key.
@@ -77,11 +77,11 @@ fn option<T: Clone + Display + Ord, const N: usize>(
 
 #[cfg(test)]
 mod tests {
-    use raft_store::command::Refusal;
-    use raft_store::state::{KeyRole, SignatureMode};
+    use rules::command::Refusal;
+    use rules::state::{KeyRole, SignatureMode};
     use tezos::{Curve, Level, PublicKey, SecretKey};
 
-    use raft_store::state::Policy;
+    use rules::state::Policy;
 
     use super::*;
     use crate::reply::{Known, Refused};

@@ -1,7 +1,7 @@
 //! Refusals: the status, label and text of each.
 
 use hyper::StatusCode;
-use raft_store::command::Refusal;
+use rules::command::Refusal;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 

@@ -2,7 +2,7 @@
 
 use http_body_util::BodyExt as _;
 use hyper::header;
-use raft_store::command::{LimitedItem, Refusal};
+use rules::command::{LimitedItem, Refusal};
 use tezos::{
     Ballot, ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKeyHash, Round, SecretKey, Signature,
 };

@@ -1,11 +1,11 @@
 //! What this node knows of a request so far, for the reply, the log and the audit file.
 
 use raft_store::audit::{AuditEvent, AuditedWatermark, Auditor};
-use raft_store::command::Refusal;
-use raft_store::lost_cluster::StopOrder;
 use raft_store::replica::Released;
-use raft_store::state::State;
 use raft_store::types::EntryId;
+use rules::command::Refusal;
+use rules::lost_cluster::StopOrder;
+use rules::state::State;
 use tezos::message::SignableMessage;
 use tezos::{ChainId, Digest, Kind, LevelRound};
 use tokio::time::Instant;

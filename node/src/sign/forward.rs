@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use raft_store::mutant::{self, Mutant};
 use raft_store::replica::CommitError;
 use raft_store::runtime::within;
+use rules::mutant::{self, Mutant};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raft_store::command::Refusal;
-use raft_store::mutant::{self, Mutant};
 use raft_store::replica::{BakerRequest, Grant, PartGrant, Signed};
 use raft_store::runtime::within;
 use raft_store::state_machine::run_blocking;
+use rules::command::Refusal;
+use rules::mutant::{self, Mutant};
 use tezos::{Digest, Sharing, Signature};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raft_store::replica::{Permit, Released};
-use raft_store::state::SignatureMode;
+use rules::state::SignatureMode;
 use tezos::message::ConsensusMessage;
 
 use super::SignPath;

@@ -14,9 +14,9 @@ mod shared;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::command::{OperatorCommand, Refusal};
-use raft_store::policy::{ProveRequest, Requester};
-use raft_store::state::SignatureMode;
+use rules::command::{OperatorCommand, Refusal};
+use rules::policy::{ProveRequest, Requester};
+use rules::state::SignatureMode;
 use tezos::{Curve, Kind, PublicKey, Signature};
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft_store::state::{EnrolledKey, KeyRole};
 use raft_store::state_machine::StateRef;
+use rules::state::{EnrolledKey, KeyRole};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -4,7 +4,7 @@
 //! down. So in a confirmed state, everything that this cluster has signed is at or below the watermark. A valid
 //! signature of anything else needs the secret key.
 
-use raft_store::state::{EnrolledKey, HighWatermark};
+use rules::state::{EnrolledKey, HighWatermark};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level};
 

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_store::audit::AuditEvent;
-use raft_store::command::{ApplyOutcome, OperatorCommand};
-use raft_store::mutant::{self, Mutant};
 use raft_store::replica::Replica;
-use raft_store::state::EnrolledKey;
+use rules::command::{ApplyOutcome, OperatorCommand};
+use rules::mutant::{self, Mutant};
+use rules::state::EnrolledKey;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -2,18 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::{
-    EntryPayload,
-    vote::leader_id_std::{CommittedLeaderId, LeaderId},
-};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use openraft::EntryPayload;
+use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
+use rules::command::Proposal;
+use rules::member::Member;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::CodecError;
-use crate::{
-    command::Proposal,
-    member::Member,
-    types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
-};
+use crate::types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 
 static_assertions::assert_not_impl_any!(Vote: Serialize, DeserializeOwned);
 static_assertions::assert_not_impl_any!(LogId: Serialize, DeserializeOwned);

@@ -1,26 +1,21 @@
 //! Creates a data directory, for `quorate init`.
 
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use rules::member::Fingerprint;
+
+use super::directory::{self, Directory};
+use super::files::Files;
 use super::{
-    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED, PEERS, SNAPSHOT,
-    directory::{self, Directory},
-    earlier,
-    files::Files,
+    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED, PEERS, SNAPSHOT, earlier,
 };
-use crate::{
-    audit::Auditor,
-    disk,
-    hello::{Boot, PeerRecord},
-    identity::{ClusterState, Identity, NodeKey},
-    member::Fingerprint,
-    rocks,
-    rollback_guard::RollbackGuard,
-};
+use crate::audit::Auditor;
+use crate::hello::{Boot, PeerRecord};
+use crate::identity::{ClusterState, Identity, NodeKey};
+use crate::rollback_guard::RollbackGuard;
+use crate::{disk, rocks};
 
 /// What `prepare` deletes. The identity is the first, because nothing opens the others without it.
 const CONTENT: [&str; 6] = [IDENTITY, DATABASE, BOOT, GUARD, PEERS, SNAPSHOT];

@@ -1,12 +1,14 @@
 //! Errors of creating and opening a data directory. Each text ends with what to do.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rules::member::Fingerprint;
 
 use super::DataDir;
-use crate::{database::StoreError, disk::EXIT_IO, member::Fingerprint, rollback_guard::RollbackError};
+use crate::database::StoreError;
+use crate::disk::EXIT_IO;
+use crate::rollback_guard::RollbackError;
 
 /// The data is damaged (`EX_DATAERR`).
 const EXIT_DAMAGED: u8 = 65;

@@ -1,14 +1,14 @@
 //! The files of a data directory, and the one place where a simulation differs from a real node.
 
-use std::{fmt::Debug, io, path::Path};
+use std::fmt::Debug;
+use std::io;
+use std::path::Path;
 
 use super::{DataDirError, PeriodicWriter};
-use crate::{
-    codec,
-    database::{Log, StoreError},
-    hello::DiskHealth,
-    rollback_guard::RollbackGuard,
-};
+use crate::codec;
+use crate::database::{Log, StoreError};
+use crate::hello::DiskHealth;
+use crate::rollback_guard::RollbackGuard;
 
 /// The files of a data directory, while a process uses them: a [`Directory`](super::directory) or a
 /// [`MemoryDisk`](crate::memory::MemoryDisk). No other process can use them until this is dropped.

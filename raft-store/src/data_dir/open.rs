@@ -1,24 +1,21 @@
 //! Opens a data directory. Every small file is checked and synced before it is used.
 
-use std::{fs, io, path::Path, sync::Arc};
+use std::path::Path;
+use std::sync::Arc;
+use std::{fs, io};
 
 use parking_lot::Mutex;
+use rules::member::Fingerprint;
 use zeroize::Zeroizing;
 
-use super::{
-    BOOT, DataDir, DataDirError, GUARD, IDENTITY, PEERS, PeerRecords,
-    directory::{self, Directory},
-    file_id,
-    files::Files,
-};
-use crate::{
-    codec, disk,
-    hello::Boot,
-    identity::{ClusterState, Identity},
-    member::Fingerprint,
-    rollback_guard::RollbackGuard,
-    types::covers,
-};
+use super::directory::{self, Directory};
+use super::files::Files;
+use super::{BOOT, DataDir, DataDirError, GUARD, IDENTITY, PEERS, PeerRecords, file_id};
+use crate::hello::Boot;
+use crate::identity::{ClusterState, Identity};
+use crate::rollback_guard::RollbackGuard;
+use crate::types::covers;
+use crate::{codec, disk};
 
 impl DataDir {
     /// Opens the data directory of a node: locks it, checks and syncs every small file, and counts

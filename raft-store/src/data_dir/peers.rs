@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
+use rules::member::Member;
 
 use crate::hello::{Boot, Hello, PeerCheckError, PeerRecord};
-use crate::member::Member;
 
 /// What a node remembers of its peers, by node id. Clones share it.
 #[derive(Debug, Clone, Default)]

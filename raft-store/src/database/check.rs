@@ -3,16 +3,12 @@
 use std::path::PathBuf;
 
 use openraft::LogIdOptionExt as _;
+use rules::mutant::{self, Mutant};
 
-use super::{
-    Database, DurableExtent, StoreError,
-    rows::{self, APPLIED, COMMITTED, Family, PURGED, VOTE},
-};
-use crate::{
-    codec::{self, SerdeForm},
-    mutant::{self, Mutant},
-    types::{LogId, Vote, or_none},
-};
+use super::rows::{self, APPLIED, COMMITTED, Family, PURGED, VOTE};
+use super::{Database, DurableExtent, StoreError};
+use crate::codec::{self, SerdeForm};
+use crate::types::{LogId, Vote, or_none};
 
 /// What a database contains.
 #[derive(Debug, Clone, Default)]

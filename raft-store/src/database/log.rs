@@ -1,33 +1,25 @@
 //! The Raft log in a database.
 
-use std::{
-    fmt::Debug,
-    io,
-    ops::{Bound, RangeBounds},
-    path::Path,
-    sync::Arc,
-    time::Duration,
-};
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
-use openraft::{
-    LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader,
-    storage::{IOFlushed, RaftLogStorage},
-};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::{
-    Database, DurableExtent, StoreError, Torn,
-    check::{self, Found},
-    progress::{Effect, Waiter},
-    rows::{self, Batch, COMMITTED, Family, PURGED, VOTE},
-    tail::Tail,
-};
-use crate::{
-    audit::{Auditor, audited_entry},
-    codec::MAX_FRAME,
-    types::{Entry, LogId, Types, Vote, holds},
-};
+use super::check::{self, Found};
+use super::progress::{Effect, Waiter};
+use super::rows::{self, Batch, COMMITTED, Family, PURGED, VOTE};
+use super::tail::Tail;
+use super::{Database, DurableExtent, StoreError, Torn};
+use crate::audit::{Auditor, audited_entry};
+use crate::codec::MAX_FRAME;
+use crate::types::{Entry, LogId, Types, Vote, holds};
 
 /// The minimum number of purged rows to delete at a time. Many small tombstones slow down every
 /// seek.

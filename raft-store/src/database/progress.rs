@@ -1,16 +1,17 @@
 //! What is durable, and who waits for it.
 
-use std::{collections::VecDeque, sync::OnceLock, time::Duration};
+use std::collections::VecDeque;
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use openraft::storage::IOFlushed;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::{sync::oneshot, time::Instant};
+use rules::mutant::{self, Mutant};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::{
-    audit::{AuditedEntry, Auditor},
-    mutant::{self, Mutant},
-    types::{LogId, Types, Vote},
-};
+use crate::audit::{AuditedEntry, Auditor};
+use crate::types::{LogId, Types, Vote};
 
 /// What a node has on its disk.
 #[derive(Clone, Copy, Debug, Default)]

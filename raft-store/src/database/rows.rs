@@ -1,12 +1,11 @@
 //! The layout of a database.
 
-use std::{io, path::Path};
+use std::io;
+use std::path::Path;
 
 use super::StoreError;
-use crate::{
-    codec::{self, SerdeForm},
-    types::Entry,
-};
+use crate::codec::{self, SerdeForm};
+use crate::types::Entry;
 
 /// A column family. RocksDB also needs `default`, which is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,14 +2,11 @@
 
 use std::io;
 
-use super::{
-    Log, check,
-    rows::{APPLIED, Batch, Family, MEMBERSHIP, PURGED, ROW, ROW_END, log_key},
-};
-use crate::{
-    mutant::{self, Mutant},
-    types::{LogId, SnapshotMeta},
-};
+use rules::mutant::{self, Mutant};
+
+use super::rows::{APPLIED, Batch, Family, MEMBERSHIP, PURGED, ROW, ROW_END, log_key};
+use super::{Log, check};
+use crate::types::{LogId, SnapshotMeta};
 
 /// The name of a row of the state and its value, which is a frame of the codec.
 pub(crate) type Row = (Vec<u8>, Vec<u8>);

@@ -6,18 +6,18 @@ mod part;
 
 use std::fmt;
 
+pub use part::{BakerRequest, PartGrant};
+use rules::command::{Advance, ApplyOutcome, Record, Refusal};
+use rules::mutant::{self, Mutant};
+use rules::policy::{AllowedConsensus, AllowedOther, Subject};
+use rules::state::SignatureMode;
 use tezos::message::ConsensusMessage;
 use tezos::{PublicKey, PublicKeyHash, Signature};
 
 use super::outstanding::Ticket;
 use super::propose::{CommitError, Committed};
 use crate::audit::AuditEvent;
-use crate::command::{Advance, ApplyOutcome, Record, Refusal};
-use crate::mutant::{self, Mutant};
-use crate::policy::{AllowedConsensus, AllowedOther, Subject};
-use crate::state::SignatureMode;
 use crate::types::EntryId;
-pub use part::{BakerRequest, PartGrant};
 
 /// The decision about a consensus message.
 #[derive(Debug)]

@@ -1,13 +1,12 @@
 //! Mutants that reply before an entry is committed, or without one.
 
 use openraft::async_runtime::WatchReceiver as _;
+use rules::command::{Action, ApplyOutcome, OperatorCommand, Proposal};
+use rules::mutant::{Mutant, active};
 use tokio::time::Instant;
 
 use super::Replica;
 use super::propose::{CommitError, Committed};
-use crate::command::{Action, ApplyOutcome, OperatorCommand, Proposal};
-use crate::mutant::{Mutant, active};
-use crate::rules;
 use crate::runtime;
 use crate::types::EntryId;
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use openraft::ReadPolicy;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
+use rules::command::{Action, ApplyOutcome, Proposal};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Replica;
-use crate::command::{Action, ApplyOutcome, Proposal};
 use crate::types::{EntryId, Types};
 
 /// How long a leader without a majority waits before it tries again. Each try wakes consensus, so

@@ -14,17 +14,13 @@
 //! **Invariant:** the last write is read from the logs. RocksDB's own number may come from the
 //! manifest, which may be ahead of the logs.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use super::wal::{self, Wal};
-use crate::{
-    database::{StoreError, Torn, check},
-    disk,
-    rollback_guard::RollbackGuard,
-};
+use crate::database::{StoreError, Torn, check};
+use crate::disk;
+use crate::rollback_guard::RollbackGuard;
 
 /// The size of the empty record at the start of each log, see [`open`](super::open).
 const FIRST_RECORD: usize = 19;

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::RwLock;
 
+use rules::command::{Action, ApplyOutcome, FORMAT, OperatorCommand, Proposal};
+use rules::mutant::{self, Mutant};
+use rules::state::State;
+
 use super::{Applied, GRANTED_LEVELS_MAX, rows};
 use crate::audit::{AuditEvent, AuditedWatermark, Auditor};
-use crate::command::{Action, ApplyOutcome, FORMAT, OperatorCommand, Proposal};
 use crate::database::Row;
-use crate::mutant::{self, Mutant};
-use crate::rules;
-use crate::state::State;
 use crate::types::{Entry, EntryPayload, LogId, StoredMembership};
 
 /// How many entries back the hash of the state is known.
@@ -40,7 +40,7 @@ pub(super) fn apply(shared: &RwLock<Applied>, auditor: &Auditor, entry: &Entry) 
             outcome
         }
         EntryPayload::Membership(membership) => {
-            rules::apply_membership(&mut applied.state, membership);
+            self::membership(&mut applied.state, membership);
             applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             ApplyOutcome::Internal
         }
@@ -115,4 +115,10 @@ fn check_format(proposal: &Proposal, at: LogId) -> io::Result<()> {
 /// A panic during `apply` may have left a half-changed state in memory.
 pub(super) fn poisoned() -> io::Error {
     io::Error::other("applying an entry panicked; restart this node")
+}
+
+/// Applies a membership of Raft to the records of the nodes.
+pub(super) fn membership(state: &mut State, membership: &crate::types::Membership) {
+    let members = membership.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    rules::apply_membership(state, membership.get_joint_config(), &members);
 }

@@ -4,7 +4,6 @@ use std::io;
 
 use super::{rows, snapshot_format};
 use crate::database::Log;
-use crate::rules;
 
 /// Replaces the rows of a version from 0.1.0 to 0.4.0 by a snapshot. It is safe to repeat.
 pub(super) fn replace_rows(log: &Log) -> io::Result<()> {
@@ -32,7 +31,7 @@ pub(crate) fn convert(log: &Log, format: u16) -> io::Result<()> {
     }
     let mut state = rows::read_without_hash(rows)?;
     state.format = format;
-    rules::apply_membership(&mut state, meta.last_membership.membership());
+    super::apply::membership(&mut state, meta.last_membership.membership());
     log.publish_snapshot(&meta, &snapshot_format::write(meta.last_log_id, &state)?)?;
     // A new node would apply these entries without the earlier limit, so it must get the snapshot.
     log.delete_earlier_rows(meta.last_log_id)

@@ -6,6 +6,7 @@
 
 use std::io;
 
+use rules::state::{HighWatermark, State, WatermarkState};
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
@@ -13,7 +14,6 @@ use super::StateHash;
 use super::rows::{self, damaged};
 use crate::codec::{self, SerdeForm as _, forms::Form};
 use crate::database::Row;
-use crate::state::{HighWatermark, State, WatermarkState};
 use crate::types::{LogId, SnapshotMeta};
 
 const MAGIC: &[u8; 4] = b"QRSN";
@@ -35,7 +35,7 @@ pub(super) fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
 
 #[cfg(feature = "mutants")]
 fn with_stale_watermarks(state: &State) -> State {
-    use crate::mutant::{Mutant, active};
+    use rules::mutant::{Mutant, active};
     let mut state = state.clone();
     if active(Mutant::SnapshotWithStaleWatermark) {
         let keys = state.keys.values_mut();

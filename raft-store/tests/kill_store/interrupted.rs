@@ -5,7 +5,8 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 
-use raft_store::{audit::Auditor, data_dir::DataDir};
+use raft_store::audit::Auditor;
+use raft_store::data_dir::DataDir;
 
 use crate::archive::{releases, state, unpack};
 use crate::{TURN, start_with_fault, strace_works};

@@ -9,13 +9,12 @@ use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftStateMachine};
 use openraft::{EntryPayload, LogIdOptionExt as _, RaftSnapshotBuilder};
 use proptest::prelude::*;
 use raft_store::codec;
-use raft_store::command::{Action, Advance, Enrollment, FORMAT, OperatorCommand, Proposal};
-use raft_store::member::{Fingerprint, Member};
 use raft_store::memory::MemoryDisk;
-use raft_store::rules;
-use raft_store::state::State;
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Entry, LogId, Membership, SnapshotMeta};
+use rules::command::{Action, Advance, Enrollment, FORMAT, OperatorCommand, Proposal};
+use rules::member::{Fingerprint, Member};
+use rules::state::State;
 use serde_bytes::ByteBuf;
 use tezos::Kind;
 
@@ -173,7 +172,7 @@ fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
             let advances: Vec<Advance> = advances.collect();
             let advance = advances.len().checked_sub(1 + skip).map(|at| advances[at].clone())?;
             let signature = signature(*noise);
-            Some(Action::Record(raft_store::command::Record { advance, signature }))
+            Some(Action::Record(rules::command::Record { advance, signature }))
         }
         Step::Command { stale, what } => Some(Action::Command(what.at(generation.saturating_sub(u64::from(*stale))))),
         Step::Pass { .. } => None,

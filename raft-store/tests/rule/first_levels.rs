@@ -1,7 +1,7 @@
 //! Tests the first level that may be signed, and how it may change.
 
-use raft_store::command::{ApplyOutcome, Edit, Enrollment, Refusal};
-use raft_store::state::{Chains, Policy};
+use rules::command::{ApplyOutcome, Edit, Enrollment, Refusal};
+use rules::state::{Chains, Policy};
 use tezos::{ChainId, Kind};
 
 use crate::requests::{

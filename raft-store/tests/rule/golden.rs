@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use raft_store::codec;
-use raft_store::command::{
+use rules::command::{
     Action, Edit, Enrollment, FORMAT, OperatorCommand, PermitRequest, PermitSubject, Proposal, Record,
 };
-use raft_store::member::{Fingerprint, Member};
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use rules::member::{Fingerprint, Member};
+use rules::state::{Chains, KeyRole, SignatureMode};
 use tezos::{Ballot, Kind, Level, OperationName};
 
 use crate::requests::{
@@ -101,7 +101,7 @@ fn a_proposal_of_a_later_format_is_refused_r36() {
 
 #[test]
 fn commands_and_outcomes_can_be_written_as_json() {
-    use raft_store::command::{ApplyOutcome, Refusal};
+    use rules::command::{ApplyOutcome, Refusal};
     for (_, action) in one_of_each() {
         let text = serde_json::to_string(&action).unwrap();
         assert_eq!(serde_json::from_str::<Action>(&text).unwrap(), action, "{text}");

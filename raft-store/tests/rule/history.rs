@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use raft_store::command::{
-    Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, Record,
-};
-use raft_store::state::{Chains, Policy, SignatureMode, State};
+use rules::command::{Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, Record};
+use rules::state::{Chains, Policy, SignatureMode, State};
 use tezos::{ChainId, Digest, Kind, LevelRound, Signature};
 
 use crate::requests::{

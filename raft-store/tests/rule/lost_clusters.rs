@@ -1,9 +1,9 @@
 //! Tests what a cluster remembers of one that it has replaced (R39).
 
 use proptest::prelude::*;
-use raft_store::command::{Action, ApplyOutcome, OperatorCommand, Refusal};
-use raft_store::lost_cluster::{LostCluster, LostNode, ORDERS_MAX, StopOrder};
-use raft_store::policy::{PolicyDecision, StopRequest, allow_stop_order};
+use rules::command::{Action, ApplyOutcome, OperatorCommand, Refusal};
+use rules::lost_cluster::{LostCluster, LostNode, ORDERS_MAX, StopOrder};
+use rules::policy::{PolicyDecision, StopRequest, allow_stop_order};
 use tezos::{Curve, SecretKey};
 
 use crate::agreed::{install, snapshot, with};

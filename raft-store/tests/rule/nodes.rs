@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_store::command::{Action, ApplyOutcome, OperatorCommand, Proposal, Refusal};
-use raft_store::member::{Fingerprint, Member};
-use raft_store::rules;
-use raft_store::state::{NodeStatus, State};
-use raft_store::types::Membership;
+use rules::command::{Action, ApplyOutcome, OperatorCommand, Proposal, Refusal};
+use rules::member::{Fingerprint, Member};
+use rules::state::{NodeStatus, State};
 
 use crate::requests::refused;
 
@@ -20,7 +18,7 @@ fn member(key: u8) -> Member {
 fn membership(state: &mut State, voters: &[&[u64]], listed: &[u64]) {
     let sets = voters.iter().map(|set| set.iter().copied().collect());
     let nodes: BTreeMap<_, _> = listed.iter().map(|id| (*id, member(u8::try_from(*id).unwrap()))).collect();
-    rules::apply_membership(state, &Membership::new(sets.collect(), nodes).unwrap());
+    rules::apply_membership(state, &sets.collect::<Vec<_>>(), &nodes);
 }
 
 fn three_nodes() -> State {

@@ -3,11 +3,11 @@
 #[path = "operators/imports.rs"]
 mod imports;
 
-use raft_store::command::{
+use rules::command::{
     AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, FORMAT, IMPORTS_MAX, ImportedWatermark, LimitedItem,
     OperatorCommand, Refusal,
 };
-use raft_store::state::{KEYS_MAX, KeyRole, Policy, SignatureMode};
+use rules::state::{KEYS_MAX, KeyRole, Policy, SignatureMode};
 use tezos::{Curve, Kind, Round, SecretKey};
 
 use crate::requests::{

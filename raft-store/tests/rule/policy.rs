@@ -3,9 +3,9 @@
 #[path = "authorized_keys.rs"]
 mod authorized_keys;
 
-use raft_store::command::{Advance, Enrollment, OperatorCommand, Refusal};
-use raft_store::policy::{self, PolicyDecision, ProveRequest, Request, Requester};
-use raft_store::state::{KeyRole, Policy};
+use rules::command::{Advance, Enrollment, OperatorCommand, Refusal};
+use rules::policy::{self, PolicyDecision, ProveRequest, Request, Requester};
+use rules::state::{KeyRole, Policy};
 use tezos::message::SignableMessage;
 use tezos::{Ballot, Curve, Kind, OperationName, PublicKey, SecretKey, Signature, authentication};
 

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_store::command::{
+use rules::command::{
     Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, PermitRequest, PermitSubject,
     Proposal, Record, Refusal,
 };
-use raft_store::lost_cluster::{LostCluster, LostNode};
-use raft_store::member::{Fingerprint, Member};
-use raft_store::rules;
-use raft_store::state::{Chains, HighWatermark, KeyRole, Policy, SignatureMode, State, WatermarkState};
+use rules::lost_cluster::{LostCluster, LostNode};
+use rules::member::{Fingerprint, Member};
+use rules::state::{Chains, HighWatermark, KeyRole, Policy, SignatureMode, State, WatermarkState};
 use tezos::{ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey, Signature};
 
 pub(crate) const CHAIN: ChainId = ChainId([1, 2, 3, 4]);

@@ -1,6 +1,6 @@
 //! Tests how far levels may rise.
 
-use raft_store::command::{Advance, OperatorCommand, Refusal};
+use rules::command::{Advance, OperatorCommand, Refusal};
 use tezos::Kind;
 
 use crate::requests::{Agreed, block, enrollment, granted, level, level_round, message, refused};

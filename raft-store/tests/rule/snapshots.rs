@@ -24,7 +24,7 @@ fn a_snapshot_that_lowers_a_watermark_is_refused_r2() {
     let ask = |level, of| Action::Advance(block(level_round(level, 0), message(of)));
     let record = |of, by| {
         let advance = block(level_round(9, 0), message(of));
-        Action::Record(raft_store::command::Record { advance, signature: signature(by) })
+        Action::Record(rules::command::Record { advance, signature: signature(by) })
     };
     let cases: [(&str, Vec<Action>, Vec<Action>, &str); 5] = [
         ("a lower level", vec![ask(9, 1)], vec![ask(8, 1)], "from level 9 round 0 to level 8 round 0"),

@@ -71,7 +71,7 @@ fn a_missing_or_damaged_row_is_refused_r8() {
 /// R34: rows that another version wrote are read with their original meaning.
 #[test]
 fn the_bytes_of_a_row_never_change_r34() {
-    let with_signature = Action::Record(raft_store::command::Record {
+    let with_signature = Action::Record(rules::command::Record {
         advance: block(level_round(5, 0), message(1)),
         signature: signature(5),
     });

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use raft_store::command::{Advance, ApplyOutcome, Edit, PermitSubject, Refusal};
-use raft_store::state::{CHAINS_MAX, Chains, Policy, SignatureMode};
+use rules::command::{Advance, ApplyOutcome, Edit, PermitSubject, Refusal};
+use rules::state::{CHAINS_MAX, Chains, Policy, SignatureMode};
 use tezos::{Ballot, ChainId, Kind, Level, OperationName};
 
 use crate::requests::{
@@ -183,7 +183,7 @@ fn only_a_bls_key_can_prove_possession() {
     let no = refused(Refusal::NotBlsKey);
     assert_eq!(agreed.permit(hash(), PermitSubject::Possession), no);
     let bls = bls_key();
-    let mut agreed = Agreed::with(raft_store::command::Enrollment {
+    let mut agreed = Agreed::with(rules::command::Enrollment {
         public_key: bls.clone(),
         policy: Policy { signatures: SignatureMode::Deterministic, ..enrollment().policy },
         ..enrollment()

@@ -11,12 +11,12 @@ use openraft::RaftSnapshotBuilder as _;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _, RaftStateMachine as _};
 use raft_store::audit::{AuditEvent, AuditSink, Auditor};
-use raft_store::command::{Action, Advance, Enrollment, OperatorCommand, Proposal, Record};
 use raft_store::data_dir::DataDir;
 use raft_store::memory::MemoryDisk;
-use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
 use raft_store::state_machine::StateMachine;
 use raft_store::types::{Entry, EntryPayload, Vote};
+use rules::command::{Action, Advance, Enrollment, OperatorCommand, Proposal, Record};
+use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, Round, SecretKey};
 
 const CHAIN: ChainId = ChainId([1, 2, 3, 4]);

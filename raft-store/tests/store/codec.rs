@@ -2,18 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::entries::{entry, id, vote};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     VoteRequest, VoteResponse,
 };
 use proptest::prelude::*;
-use raft_store::{
-    codec::{self, CodecError, MAX_FRAME, Request, Response, SerdeForm},
-    member::{Fingerprint, Member},
-    rollback_guard::RollbackGuard,
-    types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote},
-};
+use raft_store::codec::{self, CodecError, MAX_FRAME, Request, Response, SerdeForm};
+use raft_store::rollback_guard::RollbackGuard;
+use raft_store::types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use rules::member::{Fingerprint, Member};
+
+use crate::entries::{entry, id, vote};
 
 fn member(number: u8) -> Member {
     Member { address: format!("n{number}:7101"), fingerprint: Fingerprint([number; 32]) }

@@ -3,24 +3,21 @@
 
 mod guard;
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use openraft::storage::RaftLogStorage as _;
+use raft_store::audit::Auditor;
+use raft_store::data_dir::{DataDir, DataDirError};
+use raft_store::hello::{DiskHealth, Hello, PeerCheckError, Power};
+use raft_store::identity::{ClusterBinding, ClusterState};
+use raft_store::rollback_guard::{RollbackError, RollbackGuard};
+use rules::member::{Fingerprint, Member};
 
 use crate::copied::copy;
 use crate::entries::{append, id, vote};
-use openraft::storage::RaftLogStorage as _;
-use raft_store::{
-    audit::Auditor,
-    data_dir::{DataDir, DataDirError},
-    hello::{DiskHealth, Hello, PeerCheckError, Power},
-    identity::{ClusterBinding, ClusterState},
-    member::{Fingerprint, Member},
-    rollback_guard::{RollbackError, RollbackGuard},
-};
 
 struct TestDir {
     _keep: tempfile::TempDir,

@@ -1,8 +1,11 @@
 //! Tests the store in memory: a power cut removes exactly what was not synced.
 
+use openraft::RaftLogReader as _;
+use openraft::storage::RaftLogStorage as _;
+use raft_store::database::Log;
+use raft_store::memory::MemoryDisk;
+
 use crate::entries::{append, id, indexes, start_append, vote};
-use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
-use raft_store::{database::Log, memory::MemoryDisk};
 
 async fn read(log: &mut Log) -> Vec<u64> {
     let found = log.try_get_log_entries(0..).await.unwrap();

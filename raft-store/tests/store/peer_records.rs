@@ -1,13 +1,12 @@
 //! Tests what nodes remember of each other (R10, R11): which changes show a restored or copied
 //! disk, and which do not.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use raft_store::{
-    hello::{Boot, DiskHealth, Hello, PeerCheckError, PeerRecord, Power},
-    member::Fingerprint,
-    types::{LogId, Vote},
-};
+use raft_store::hello::{Boot, DiskHealth, Hello, PeerCheckError, PeerRecord, Power};
+use raft_store::types::{LogId, Vote};
+use rules::member::Fingerprint;
 
 fn id(term: u64, index: u64) -> LogId {
     LogId { leader_id: term.into(), index }

@@ -9,7 +9,7 @@ use raft_store::audit::Auditor;
 use raft_store::codec;
 use raft_store::data_dir::DataDir;
 use raft_store::rollback_guard::RollbackGuard;
-use raft_store::state::NodeStatus;
+use rules::state::NodeStatus;
 use tempfile::TempDir;
 use tezos::{Ballot, ChainId, Curve, Level};
 

@@ -1,12 +1,12 @@
 //! Tests the RocksDB store: what it reads back, what it refuses to open, and which row it names.
 
-use crate::entries::{TestDir, append, entry, id, indexes, large_entry, meta, vote};
-use openraft::{
-    RaftLogReader as _,
-    storage::{IOFlushed, RaftLogStorage as _, RaftLogStorageExt as _},
-};
-use raft_store::{codec, database::StoreError, rocks};
+use openraft::RaftLogReader as _;
+use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftLogStorageExt as _};
+use raft_store::database::StoreError;
+use raft_store::{codec, rocks};
 use rocksdb::{DB, Options};
+
+use crate::entries::{TestDir, append, entry, id, indexes, large_entry, meta, vote};
 
 const FAMILIES: [&str; 3] = ["meta", "log", "state"];
 

@@ -1,10 +1,12 @@
 //! Runs the test suite of openraft on both stores, with the real state machine.
 
-use openraft::{
-    StorageError,
-    testing::log::{StoreBuilder, Suite},
-};
-use raft_store::{database::Log, memory::MemoryDisk, rocks, state_machine::StateMachine, types::Types};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
+use raft_store::database::Log;
+use raft_store::memory::MemoryDisk;
+use raft_store::rocks;
+use raft_store::state_machine::StateMachine;
+use raft_store::types::Types;
 
 struct OnDisk;
 

@@ -4,24 +4,19 @@
 
 mod two_logs;
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use openraft::RaftLogReader as _;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use raft_store::audit::Auditor;
+use raft_store::data_dir::{DataDir, DataDirError};
+use raft_store::database::Log;
+use raft_store::rollback_guard::RollbackGuard;
 
 use crate::copied::copy;
 use crate::entries::{append, indexes, large_entry, vote};
-use openraft::{
-    RaftLogReader as _,
-    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
-};
-use raft_store::{
-    audit::Auditor,
-    data_dir::{DataDir, DataDirError},
-    database::Log,
-    rollback_guard::RollbackGuard,
-};
 
 const SECTOR: usize = 512;
 /// The size of one write to the log, before RocksDB starts another block.

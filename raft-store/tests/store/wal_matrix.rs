@@ -4,23 +4,18 @@
 //! shorter log. The test checks and prints these cases, and nothing that the guard covers is
 //! missing.
 
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use openraft::RaftLogReader as _;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use raft_store::audit::Auditor;
+use raft_store::codec;
+use raft_store::data_dir::{DataDir, DataDirError};
+use raft_store::rollback_guard::RollbackGuard;
 
 use crate::copied::copy;
 use crate::entries::{append, id, indexes, large_entry, meta, vote};
-use openraft::{
-    RaftLogReader as _,
-    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
-};
-use raft_store::{
-    audit::Auditor,
-    codec,
-    data_dir::{DataDir, DataDirError},
-    rollback_guard::RollbackGuard,
-};
 
 /// The number of places in each file that are damaged, if not 3.
 const PLACES: &str = "QUORATE_TEST_PLACES";

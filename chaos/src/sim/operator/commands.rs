@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use checker::history::{Action, Event, OperatorReply};
 use node::cluster::OutstandingGrants;
-use raft_store::command::{ApplyOutcome, OperatorCommand, Refusal};
 use raft_store::replica::{CommitError, Committed};
+use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tokio::time::{Instant, sleep};
 
 use crate::sim::dice::{Dice, RngStream};

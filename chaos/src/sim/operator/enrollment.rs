@@ -1,8 +1,8 @@
 //! The enrollment of a key, as a command and as the checker reads it.
 
 use checker::history::{self, HighWatermark};
-use raft_store::command::{Enrollment, ImportedWatermark};
-use raft_store::state::{Chains, KeyRole, Policy};
+use rules::command::{Enrollment, ImportedWatermark};
+use rules::state::{Chains, KeyRole, Policy};
 use tezos::{ChainId, Kind, Level, Round};
 
 use crate::convert;

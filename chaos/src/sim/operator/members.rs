@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::command::{OperatorCommand, Refusal};
 use raft_store::identity::ClusterState;
-use raft_store::member::Member;
-use raft_store::state::{NodeRecord, NodeStatus};
+use rules::command::{OperatorCommand, Refusal};
+use rules::member::Member;
+use rules::state::{NodeRecord, NodeStatus};
 use tokio::time::sleep;
 
 use super::Operator;

@@ -9,9 +9,9 @@ use cli::recovery::{FirstLevels, OldCluster};
 use futures_util::future::join_all;
 use node::admin::WatermarkExport;
 use node::cluster::Cluster;
-use raft_store::command::{ApplyOutcome, OperatorCommand, Refusal};
 use raft_store::identity::ClusterState;
 use raft_store::memory::DiskImage;
+use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 

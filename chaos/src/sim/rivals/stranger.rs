@@ -7,8 +7,8 @@ use node::cluster::{Card, LastSigned};
 use node::peers::transport::{PeerMessage, PeerRequest, RequestKind};
 use raft_store::codec;
 use raft_store::hello::Boot;
-use raft_store::lost_cluster::StopOrder;
-use raft_store::member::Fingerprint;
+use rules::lost_cluster::StopOrder;
+use rules::member::Fingerprint;
 use tezos::{Curve, Kind, Level};
 use tokio::time::sleep;
 

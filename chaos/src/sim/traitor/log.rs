@@ -7,8 +7,8 @@ use node::peers::transport::{PeerMessage, PeerRequest, RequestKind, Transport as
 use openraft::entry::RaftEntry as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use raft_store::codec::{self, Request, Response};
-use raft_store::command::{Action, Proposal};
 use raft_store::types::{Entry, EntryPayload, LogId, Vote};
+use rules::command::{Action, Proposal};
 
 use super::{PATIENCE, on};
 use crate::sim::host::{Host, Running};

@@ -13,9 +13,9 @@ use node::cluster::MemberSpec;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::load_balancers;
-use raft_store::command::OperatorCommand;
-use raft_store::member::Fingerprint;
-use raft_store::state::NodeStatus;
+use rules::command::OperatorCommand;
+use rules::member::Fingerprint;
+use rules::state::NodeStatus;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::key::check;

@@ -6,9 +6,9 @@ use std::path::Path;
 use hex::FromHex as _;
 use node::cluster::OldNode;
 use node::exit::ExitError;
-use raft_store::command::OperatorCommand;
-use raft_store::lost_cluster::{LostCluster, LostNode, Orders};
-use raft_store::member::Member;
+use rules::command::OperatorCommand;
+use rules::lost_cluster::{LostCluster, LostNode, Orders};
+use rules::member::Member;
 
 use crate::commands::{output, with_node};
 

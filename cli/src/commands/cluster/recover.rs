@@ -8,11 +8,11 @@ use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use raft_store::command::{Enrollment, OperatorCommand};
-use raft_store::lost_cluster::LostCluster;
-use raft_store::member::Member;
 use raft_store::replica::system_clock;
-use raft_store::state::{Chains, SignatureMode};
+use rules::command::{Enrollment, OperatorCommand};
+use rules::lost_cluster::LostCluster;
+use rules::member::Member;
+use rules::state::{Chains, SignatureMode};
 use tezos::{ChainId, Level};
 
 use crate::commands::args::chain_and_first_level;

@@ -4,7 +4,7 @@ use node::admin::{LEVEL_S, duration};
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use node::octez_node::baker::BakerKey;
-use raft_store::state::KeyRole;
+use rules::state::KeyRole;
 use tezos::{ChainId, PublicKey, PublicKeyHash};
 
 use super::talk::{self, remark};

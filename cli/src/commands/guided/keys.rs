@@ -8,8 +8,8 @@ use node::cluster::Rival;
 use node::exit::ExitError;
 use node::invitation::short;
 use node::octez_node::OctezNode;
-use raft_store::member::Fingerprint;
-use raft_store::state::KeyRole;
+use rules::member::Fingerprint;
+use rules::state::KeyRole;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use node::exit::ExitError;
 use node::load_balancers;
-use raft_store::state::KeyRole;
+use rules::state::KeyRole;
 
 use super::{invite, keys};
 use crate::commands::machine::Machine;

@@ -4,7 +4,7 @@ use node::admin::{Status, WatermarkExport};
 use node::exit::ExitError;
 use node::invitation::Welcome;
 use node::peers::tls_transport::key_at;
-use raft_store::member::Member;
+use rules::member::Member;
 
 use super::{keys, talk};
 use crate::commands::machine::{Machine, NEVER_RETURNS, run};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use node::exit::{Exit, ExitError};
 use node::invitation::short;
 use node::octez_node::OctezNode;
-use raft_store::state::KeyRole;
+use rules::state::KeyRole;
 
 use super::baker::{self, Baker};
 use super::changes;

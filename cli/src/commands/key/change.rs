@@ -7,9 +7,9 @@ use node::admin::{KeyPolicyReport, KeyReports};
 use node::cluster::{OutstandingGrants, OutstandingReason};
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
-use raft_store::command::{Edit as KeyEdit, OperatorCommand};
 use raft_store::replica::Committed;
-use raft_store::state::Chains;
+use rules::command::{Edit as KeyEdit, OperatorCommand};
+use rules::state::Chains;
 use serde::Serialize;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 

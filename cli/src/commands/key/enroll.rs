@@ -7,8 +7,8 @@ use node::admin::{AdminClient, KeyPolicyReport, KeyReports};
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
-use raft_store::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
-use raft_store::state::{Chains, KeyRole, SignatureMode};
+use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
+use rules::state::{Chains, KeyRole, SignatureMode};
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round};
 
 use super::super::args::{KeyRef, PolicyArgs};

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use clap::ValueEnum;
 use node::admin::duration;
 use node::input;
-use raft_store::command::ImportedWatermark;
-use raft_store::state::Chains;
+use rules::command::ImportedWatermark;
+use rules::state::Chains;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
 use super::super::output;

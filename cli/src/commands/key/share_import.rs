@@ -9,7 +9,7 @@ use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
 use node::keys::share_file::{self, Locked, ShareFile};
 use node::keys::{NO_BAKERS, sealed};
-use raft_store::state::{KeyRole, Policy};
+use rules::state::{KeyRole, Policy};
 use tezos::{Curve, PublicKeyHash, SecretKey};
 
 use super::super::{output, runtime};

@@ -8,7 +8,7 @@ use node::admin::{AdminClient, KeyPolicyReport};
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use raft_store::state::Chains;
+use rules::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::enroll::{MARGIN, first_level};

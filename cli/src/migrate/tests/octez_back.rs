@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use node::admin::{ExportedKey, WatermarkExport};
-use raft_store::command::{Action, Advance, ApplyOutcome, Enrollment, OperatorCommand, Proposal, Record};
 use raft_store::data_dir::PeerRecords;
-use raft_store::rules;
-use raft_store::state::{Chains, KeyRole, Policy, SignatureMode, State};
+use rules::command::{Action, Advance, ApplyOutcome, Enrollment, OperatorCommand, Proposal, Record};
+use rules::state::{Chains, KeyRole, Policy, SignatureMode, State};
 use tezos::{Curve, Digest, LevelRound, PublicKey, Signature};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests importing the backups that each released version has written.
 
 use crate::releases::{releases, unpack};
-use raft_store::state::Chains;
+use rules::state::Chains;
 
 use super::*;
 

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::codec;
-use raft_store::command::OperatorCommand;
-use raft_store::lost_cluster::{LostCluster, ORDERS_MAX, Orders};
-use raft_store::member::Fingerprint;
-use raft_store::mutant::{self, Mutant};
-use raft_store::policy::StopRequest;
 use raft_store::runtime::within;
-use raft_store::state::NodeStatus;
+use rules::command::OperatorCommand;
+use rules::lost_cluster::{LostCluster, ORDERS_MAX, Orders};
+use rules::member::Fingerprint;
+use rules::mutant::{self, Mutant};
+use rules::policy::StopRequest;
+use rules::state::NodeStatus;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 

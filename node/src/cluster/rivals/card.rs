@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_store::lost_cluster::Orders;
-use raft_store::member::{Fingerprint, Member};
-use raft_store::state::{Chains, EnrolledKey, State};
+use rules::lost_cluster::Orders;
+use rules::member::{Fingerprint, Member};
+use rules::state::{Chains, EnrolledKey, State};
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Signature};

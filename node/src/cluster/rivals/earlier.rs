@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raft_store::codec;
-use raft_store::lost_cluster::Orders;
-use raft_store::member::Fingerprint;
+use rules::lost_cluster::Orders;
+use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use raft_store::member::{Fingerprint, Member};
-use raft_store::state::State;
+use rules::member::{Fingerprint, Member};
+use rules::state::State;
 use serde::{Deserialize, Serialize};
 
 /// A node of a lost cluster that may still sign.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use raft_store::state::KEYS_MAX;
+use rules::state::KEYS_MAX;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 use tokio::time::Instant;

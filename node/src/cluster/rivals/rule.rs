@@ -17,11 +17,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_store::command::OperatorCommand;
-use raft_store::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
-use raft_store::member::Fingerprint;
-use raft_store::mutant::{self, Mutant};
-use raft_store::state::{Chains, EnrolledKey, NodeStatus, State};
+use rules::command::OperatorCommand;
+use rules::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
+use rules::member::Fingerprint;
+use rules::mutant::{self, Mutant};
+use rules::state::{Chains, EnrolledKey, NodeStatus, State};
 use serde::{Deserialize, Serialize};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::identity::ClusterState;
-use raft_store::lost_cluster::Orders;
-use raft_store::member::Fingerprint;
-use raft_store::mutant::{self, Mutant};
+use rules::lost_cluster::Orders;
+use rules::member::Fingerprint;
+use rules::mutant::{self, Mutant};
 use tokio::time::{sleep, timeout};
 
 use super::MEETING_TIME;

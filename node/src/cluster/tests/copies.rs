@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raft_store::command::FORMAT;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::GrantDecision;
+use rules::command::FORMAT;
 use tokio::time::timeout;
 
 use super::world::{PATIENCE, World, count_a_boot};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use raft_store::command::OperatorCommand;
 use raft_store::replica::GrantDecision;
+use rules::command::OperatorCommand;
 use tokio::time::{Instant, timeout};
 
 use super::world::{PATIENCE, World, soon};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft_store::command::{ApplyOutcome as Applied, Enrollment, OperatorCommand};
 use raft_store::identity::ClusterState;
 use raft_store::memory::MemoryDisk;
 use raft_store::runtime;
-use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
+use rules::command::{ApplyOutcome as Applied, Enrollment, OperatorCommand};
+use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Curve, Kind, Level, PublicKey, PublicKeyHash, Signature};
 use tokio::time::{Instant, timeout};
 

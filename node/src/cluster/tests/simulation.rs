@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use raft_store::identity::{ClusterState, NodeKey};
-use raft_store::member::{Fingerprint, Member as Address};
 use raft_store::memory::{Driver, MemoryDisk, Synced};
 use raft_store::runtime::Process;
+use rules::member::{Fingerprint, Member as Address};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::chain_head::ChainHead;

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raft_store::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use raft_store::data_dir::{DataDir, DataDirError};
-use raft_store::policy::{self, PolicyDecision, Request};
 use raft_store::replica::{CommitError, GrantDecision};
-use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
+use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
+use rules::policy::{self, PolicyDecision, Request};
+use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tempfile::TempDir;
 use tezos::message::SignableMessage;
 use tezos::{Curve, Kind, Level, PublicKeyHash, SecretKey};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::state::Policy;
+use rules::state::Policy;
 use tezos::{Digest, PublicKey, PublicKeyHash};
 
 use super::Keyring;

@@ -13,8 +13,8 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{Fuse, FuturesOrdered, StreamExt as _, unfold};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError};
-use raft_store::mutant::{self, Mutant};
 use raft_store::types::{LogId, Types};
+use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Appended, Link, last_of, network_error, voted};

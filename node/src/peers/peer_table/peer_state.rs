@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use raft_store::codec;
 use raft_store::hello::{Boot, Hello};
-use raft_store::mutant::{self, Mutant};
 use raft_store::types::{LogId, Vote};
+use rules::mutant::{self, Mutant};
 use tokio::time::Instant;
 
 use super::silence::Silence;

@@ -114,7 +114,6 @@ fn by_rules() -> Vec<(Reply, u16, &'static str, &'static str)> {
     ]
 }
 
-#[expect(clippy::too_many_lines, reason = "one row for each text")]
 fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
     vec![
         (

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use raft_store::command::Edit;
+use rules::command::Edit;
 use tezos::authentication::authentication_message;
 use tezos::{PublicKeyHash, SecretKey, Sharing};
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_store::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use raft_store::memory::MemoryDisk;
 use raft_store::replica::Committed;
 use raft_store::runtime::{self, Seeded};
-use raft_store::state::{Chains, KeyRole, Policy, SignatureMode};
+use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
+use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tezos::{Kind, Level, PublicKey};
 use tokio::time::Instant;
 

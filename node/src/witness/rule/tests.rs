@@ -1,5 +1,5 @@
-use raft_store::command::Edit;
-use raft_store::state::{Chains, WatermarkState};
+use rules::command::Edit;
+use rules::state::{Chains, WatermarkState};
 use tezos::message::SignableMessage;
 use tezos::{Curve, LevelRound, Round, SecretKey, Signature};
 

@@ -6,17 +6,17 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use rules::command::{Advance, Refusal};
+use rules::mutant::{self, Mutant};
+use rules::policy;
 use tezos::authentication::authentication_message;
 use tezos::message::SignableMessage;
 use tezos::{PublicKey, Sharing, Signature};
 
 use super::{Grant, Signed};
 use crate::audit::AuditEvent;
-use crate::command::{Advance, Refusal};
-use crate::mutant::{self, Mutant};
 use crate::replica::Replica;
 use crate::replica::outstanding::Ticket;
-use crate::{policy, rules};
 
 /// A message that the baker has asked for. Only [`Replica::check_baker`] creates one.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
-use raft_store::state::State;
 use raft_store::state_machine::StateMachine;
+use rules::state::State;
 
 pub(crate) use releases::{releases, unpack};
 

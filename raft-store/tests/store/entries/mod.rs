@@ -4,20 +4,16 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use openraft::{
-    RaftLogReader as _,
-    alias::OneshotReceiverOf,
-    entry::RaftEntry as _,
-    storage::{IOFlushed, RaftLogStorage as _, RaftLogStorageExt as _},
-    type_config::TypeConfigExt as _,
-};
-use raft_store::{
-    command::{Action, OperatorCommand, Proposal},
-    database::{Log, StoreError},
-    member::Member,
-    rocks,
-    types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, Types, Vote},
-};
+use openraft::RaftLogReader as _;
+use openraft::alias::OneshotReceiverOf;
+use openraft::entry::RaftEntry as _;
+use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftLogStorageExt as _};
+use openraft::type_config::TypeConfigExt as _;
+use raft_store::database::{Log, StoreError};
+use raft_store::rocks;
+use raft_store::types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, Types, Vote};
+use rules::command::{Action, OperatorCommand, Proposal};
+use rules::member::Member;
 
 pub(crate) fn id(term: u64, index: u64) -> LogId {
     LogId { leader_id: term.into(), index }

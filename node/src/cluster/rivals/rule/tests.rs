@@ -1,8 +1,8 @@
 //! The table, row by row, and for all pairs of clusters.
 
-use raft_store::command::Edit;
-use raft_store::member::Member;
-use raft_store::state::{HighWatermark, WatermarkState};
+use rules::command::Edit;
+use rules::member::Member;
+use rules::state::{HighWatermark, WatermarkState};
 use tezos::{Curve, Digest, SecretKey};
 
 use super::*;
@@ -126,9 +126,9 @@ fn a_handover_holds_the_key_until_it_is_recorded_r12() {
     assert_eq!(ours.side().handover(member(7).fingerprint, &card), None, "a stranger");
     assert_eq!(ours.hears(card.clone()), Some(Verdict::Close));
 
-    let action = raft_store::command::Action::Command(ours.side().handover(sender, &card).unwrap());
+    let action = rules::command::Action::Command(ours.side().handover(sender, &card).unwrap());
     ours.state.format = 2;
-    raft_store::rules::apply(&mut ours.state, &raft_store::command::Proposal { at_s: 0, action });
+    rules::apply(&mut ours.state, &rules::command::Proposal { at_s: 0, action });
     assert_eq!(ours.key().highest(CHAIN).unwrap().level, level(20));
     let missing: Vec<_> = ours.state.lost_clusters[&[THEIRS; 16]].missing().collect();
     assert_eq!(missing, [(2, &member(7))]);

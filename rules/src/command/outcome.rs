@@ -49,7 +49,7 @@ pub enum ApplyOutcome {
 }
 
 /// A decision not to do what was requested. A failure to decide is a
-/// [`CommitError`](crate::replica::CommitError). bincode goes by position: only append variants.
+/// `CommitError`. bincode goes by position: only append variants.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 #[expect(missing_docs, reason = "the error texts describe the fields")]
 pub enum Refusal {

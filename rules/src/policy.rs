@@ -4,7 +4,7 @@
 //! These functions are pure. The rules check again what is allowed here, when the entry is applied,
 //! because the state may have changed by then. A refusal rests on the state of this node only, so
 //! the caller must first confirm that state with
-//! [`Replica::confirm`](crate::replica::Replica::confirm).
+//! `Replica::confirm`.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,9 @@ use tezos::message::{ConsensusMessage, Operation, SignableMessage};
 use tezos::possession::ProofOfPossession;
 use tezos::{Curve, Kind, Level, PublicKey, PublicKeyHash, Signature, authentication};
 
+use crate::apply;
 use crate::command::{PermitSubject, Refusal};
 use crate::lost_cluster::StopOrder;
-use crate::rules;
 use crate::state::{Chains, EnrolledKey, KeyRole, State};
 
 /// A request to sign a message.
@@ -70,9 +70,9 @@ pub enum Requester {
 /// What the policy of a key says about a request.
 #[derive(Debug)]
 pub enum PolicyDecision {
-    /// Allowed: goes to [`Replica::advance`](crate::replica::Replica::advance).
+    /// Allowed: goes to `Replica::advance`.
     Consensus(AllowedConsensus),
-    /// Allowed: goes to [`Replica::permit`](crate::replica::Replica::permit).
+    /// Allowed: goes to `Replica::permit`.
     Other(AllowedOther),
     /// Not allowed.
     Refused(Refusal),
@@ -143,7 +143,7 @@ fn check(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
     check_version(key, request.version)?;
     match &request.message {
         SignableMessage::Consensus(consensus) => check_consensus(key, consensus)?,
-        SignableMessage::Operation(operation) => rules::check_subject(key, &subject(operation))?,
+        SignableMessage::Operation(operation) => apply::check_subject(key, &subject(operation))?,
     }
     let signed = authentication::authentication_message(&request.key, request.message.bytes());
     check_authentication(key, &signed, request.authentication.as_deref())?;
@@ -223,7 +223,7 @@ fn check_authentication(key: &EnrolledKey, signed: &[u8], authentication: Option
 }
 
 /// Returns whether `text` is a signature of `signed` with one of these keys.
-pub(crate) fn is_signed_by(clients: &[PublicKey], signed: &[u8], text: &str) -> bool {
+pub fn is_signed_by(clients: &[PublicKey], signed: &[u8], text: &str) -> bool {
     clients.iter().any(|client| {
         Signature::parse(client.curve(), text)
             // Octez makes P-256 signatures with a high s. This one is never released, so both forms will do.
@@ -249,7 +249,8 @@ impl AllowedConsensus {
         &self.consensus
     }
 
-    pub(crate) fn into_parts(self) -> (PublicKey, ConsensusMessage) {
+    /// Returns the key and the message.
+    pub fn into_parts(self) -> (PublicKey, ConsensusMessage) {
         (self.key, self.consensus)
     }
 }
@@ -265,7 +266,8 @@ impl AllowedOther {
         &self.subject
     }
 
-    pub(crate) fn into_parts(self) -> (PublicKey, Subject) {
+    /// Returns the key and the message.
+    pub fn into_parts(self) -> (PublicKey, Subject) {
         (self.key, self.subject)
     }
 }
@@ -290,7 +292,7 @@ impl Subject {
     }
 
     /// Returns what the rules check.
-    pub(crate) fn permitted(&self) -> PermitSubject {
+    pub fn permitted(&self) -> PermitSubject {
         match self {
             Self::Operation(operation) => subject(operation),
             Self::Possession(_) => PermitSubject::Possession,

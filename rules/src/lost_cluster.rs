@@ -54,7 +54,7 @@ impl LostCluster {
 
     /// Adds the nodes and orders of `other`. The order of several calls does not matter, and neither do
     /// repeated ones.
-    pub(crate) fn merge(&mut self, other: &Self) {
+    pub fn merge(&mut self, other: &Self) {
         for (id, node) in &other.nodes {
             let known = self.nodes.entry(*id).or_insert_with(|| node.clone());
             known.stopped |= node.stopped;

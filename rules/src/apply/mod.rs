@@ -104,7 +104,7 @@ fn record(state: &mut State, record: &Record) -> Result<ApplyOutcome, Refusal> {
 }
 
 /// Checks that a key may still sign a message that was granted.
-pub(crate) fn check_granted(state: &State, request: &Advance) -> Result<(), Refusal> {
+pub fn check_granted(state: &State, request: &Advance) -> Result<(), Refusal> {
     let key = state.keys.get(&request.key).ok_or(Refusal::UnknownKey)?;
     check_policy(key, request)?;
     check_last(key, request)
@@ -135,7 +135,8 @@ fn permit(state: &State, request: &PermitRequest) -> Result<ApplyOutcome, Refusa
     Ok(ApplyOutcome::Permitted { digest: request.digest })
 }
 
-pub(crate) fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
+/// Checks that the policy of a key allows this subject.
+pub fn check_subject(key: &EnrolledKey, subject: &PermitSubject) -> Result<(), Refusal> {
     match subject {
         PermitSubject::Operation { names, ballots } => {
             if let Some(name) = names.difference(&key.policy.operations).next() {

@@ -3,13 +3,12 @@
 //! A command sets the goal. The leader then changes the membership in steps, and each step updates
 //! the records of the nodes. A cluster has 1, 3 or 5 voters before and after each change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{ApplyOutcome, Refusal};
 use crate::member::Member;
 use crate::mutant::{self, Mutant};
 use crate::state::{NodeRecord, NodeStatus, State};
-use crate::types::Membership;
 
 /// The possible numbers of nodes.
 pub const SIZES: [usize; 3] = [1, 3, 5];
@@ -55,18 +54,18 @@ pub(super) fn change(state: &mut State, join: &[Member], leave: &BTreeSet<u64>) 
 
 /// Updates the records of the nodes after a change of the membership. While that has two sets of
 /// voters, the change is not complete.
-pub fn apply_membership(state: &mut State, membership: &Membership) {
-    let [voters] = membership.get_joint_config().as_slice() else {
+pub fn apply_membership(state: &mut State, voters: &[BTreeSet<u64>], members: &BTreeMap<u64, Member>) {
+    let [voters] = voters else {
         return;
     };
-    for (id, member) in membership.nodes() {
+    for (id, member) in members {
         // Only the first membership has nodes without a record.
         state.nodes.entry(*id).or_insert_with(|| NodeRecord { member: member.clone(), status: NodeStatus::Voter });
     }
     for (id, node) in &mut state.nodes {
         match node.status {
             NodeStatus::Joining if voters.contains(id) => node.status = NodeStatus::Voter,
-            NodeStatus::Leaving if membership.get_node(id).is_none() => {
+            NodeStatus::Leaving if !members.contains_key(id) => {
                 node.status = NodeStatus::Removed;
             }
             NodeStatus::Joining | NodeStatus::Voter | NodeStatus::Leaving | NodeStatus::Removed => {}

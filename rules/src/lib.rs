@@ -1,0 +1,15 @@
+//! What may be signed: the state that all nodes agree on, the commands that change it, and the policy of a key.
+//!
+//! Start with [`apply()`], which every node runs for every committed entry. Then read [`policy`].
+//!
+//! **Invariant:** this crate knows no disk, network, clock or runtime.
+
+mod apply;
+pub mod command;
+pub mod lost_cluster;
+pub mod member;
+pub mod mutant;
+pub mod policy;
+pub mod state;
+
+pub use apply::*;
