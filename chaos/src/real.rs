@@ -34,7 +34,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 
 use crate::results::{Origin, Results, ScenarioOutcome, ScenarioResult, Tally, results_dir};
 use crate::screen;

@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 
 use checker::history::{Entry, Event, HighWatermark, Kind};
-use node::audit::AuditFile;
+use node::run::audit::AuditFile;
 use raft_store::audit::{AuditEvent, AuditSink as _, AuditedWatermark};
 use raft_store::types::EntryId;
 use rules::member::Fingerprint;

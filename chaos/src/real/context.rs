@@ -9,7 +9,7 @@ use checker::history::{Event, Line};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 
 use super::audit;
 use super::baker::Baker;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use checker::history::{Event, Line};
 
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 use parking_lot::Mutex;
 
 /// The recorded events. Many tasks write them at the same time.

@@ -2,7 +2,7 @@
 
 use checker::history::Event;
 use lossyfs::Survival;
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 use rand::RngExt as _;
 use tokio::time::Duration;
 

@@ -55,7 +55,7 @@ pub(crate) struct TestKeys {
 impl TestKeys {
     /// Generates the keys. The signatures of the P-256 key are recorded.
     pub(crate) fn generate() -> Result<Self, ScenarioError> {
-        let password = format!("chaos {}", node::audit::monotonic_us());
+        let password = format!("chaos {}", node::run::audit::monotonic_us());
         let shared = ["consensus", "companion"].map(|role| TestKey::shared(role, &password));
         let whole = [
             (Curve::Ed25519, state::SignatureMode::Deterministic),

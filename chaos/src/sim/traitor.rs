@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
-use node::reply::Reply;
+use node::request::reply::Reply;
 use node::request::{PartRequest, SignRequest, SignerRequest};
 use raft_store::replica::Replica;
 use rules::command::{Action, Advance, Edit, OperatorCommand};

@@ -27,12 +27,12 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use node::admin::AdminClient;
-use node::audit::AuditFile;
 use node::config::CONFIG;
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
-use node::http_server::tls::Certificate;
+use node::http::tls::Certificate;
 use node::keys::share_file;
+use node::run::audit::AuditFile;
 use node::{input, keys, run};
 
 use self::guided::{invite, join, setup};

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use node::config::PARENT_PID;
 use node::exit::ExitError;
-use node::run::PARENT_PID;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::deadline::wait_for;

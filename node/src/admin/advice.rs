@@ -271,7 +271,7 @@ impl Status {
 impl NodeReport {
     /// Returns its name and its address.
     pub fn describe(&self) -> String {
-        format!("{} ({})", self.name, crate::invitation::short(&self.address))
+        format!("{} ({})", self.name, crate::peers::invitation::short(&self.address))
     }
 }
 

@@ -20,7 +20,7 @@ use super::watermarks::WatermarkExport;
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use crate::exit::ExitError;
 use crate::http_client;
-use crate::invitation::Invitation;
+use crate::peers::invitation::Invitation;
 
 /// A client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.

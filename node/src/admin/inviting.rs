@@ -16,9 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{Admin, load, report, store};
 use crate::config::{is_host_and_port, node_name};
-use crate::invitation::{Code, Guest, Invitation, Visit, Welcome, firewall};
 use crate::keys::delivery::tokens;
 use crate::peers::guests::Host;
+use crate::peers::invitation::{Code, Guest, Invitation, Visit, Welcome, firewall};
 use crate::peers::tls_transport::key_at;
 
 /// The file with the invitation, and the key of its node. A later node in this directory does not inherit it.

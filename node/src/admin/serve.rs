@@ -28,9 +28,9 @@ use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse
 use super::watermarks::WatermarkExport;
 use super::{Admin, checks, key_status, report};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
-use crate::invitation::Invitation;
-use crate::reply::{Known, Reply};
+use crate::peers::invitation::Invitation;
 use crate::request::SignerRequest;
+use crate::request::reply::{Known, Reply};
 
 /// Binds the socket for this user only.
 ///

@@ -10,7 +10,7 @@ use tezos::{Kind, Level, PublicKeyHash};
 use super::advice::duration;
 use super::signing::LEVEL_S;
 use crate::config::MINUTE;
-use crate::invitation::short;
+use crate::peers::invitation::short;
 use crate::witness::{Finding, Records, Tally};
 
 /// A baker that is on needs a signature within this number of minutes, unless it had no turn.

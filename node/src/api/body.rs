@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::error::RequestError;
 use crate::config::Limits;
-use crate::http_server::Announced;
+use crate::http::Announced;
 
 /// Reads the whole body. One that is too large by its headers or the size of a chunk is not read.
 pub(crate) async fn read(request: Request<Body>, limits: &Limits) -> Result<Bytes, RequestError> {

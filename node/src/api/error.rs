@@ -7,7 +7,7 @@ use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
 
-use crate::reply::trace;
+use crate::request::reply::trace;
 
 pub(super) type HttpResponse = Response<Full<Bytes>>;
 

@@ -21,11 +21,12 @@ use super::negotiation;
 use super::query::Query;
 use super::route::Route;
 use crate::config::{PlainHttp, SignerApi};
-use crate::http_server::Handler;
+use crate::http::Handler;
 use crate::metrics::Metrics;
-use crate::reply::{self, Known, Refused, Reply};
+use crate::request::ClientAddress;
+use crate::request::reply::{self, Known, Refused, Reply};
 use crate::request::{SignRequest, SignerRequest};
-use crate::sign::{ClientAddress, SignPath};
+use crate::sign::SignPath;
 
 /// An operation starts with its magic byte and a branch. Guides test a signer with fewer bytes than that.
 const OPERATION_HEAD_BYTES: usize = 33;

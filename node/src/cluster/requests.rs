@@ -18,7 +18,7 @@ use super::{Cluster, Inner, NodeShares, View};
 use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 use crate::request::{PartRequest, Parts, SignerRequest};
 
 /// The maximum time that a node may spend on a request of another one.

@@ -7,7 +7,9 @@ use raft_store::data_dir::{CREATE_AGAIN, DataDir, DataDirError};
 use raft_store::disk::durability;
 
 use super::Config;
-use crate::run::PARENT_PID;
+
+/// The environment variable with the process id of the parent that a node must not outlive.
+pub const PARENT_PID: &str = "QUORATE_PARENT_PID";
 
 impl Config {
     /// Checks that the files of the data directory and the rollback guard survive a power cut.

@@ -21,7 +21,7 @@ use tokio_rustls::{TlsConnector, client, server};
 
 use super::accept::HANDSHAKE_TIMEOUT;
 use super::tls::{OwnKey, guests_client_config};
-use crate::invitation::{Code, Visit, Welcome};
+use crate::peers::invitation::{Code, Visit, Welcome};
 
 /// The part of a node that has its invitation.
 pub(crate) trait Host: Send + Sync {

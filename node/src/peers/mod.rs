@@ -10,6 +10,7 @@ pub mod candidate_filter;
 mod connection;
 mod frame;
 pub mod guests;
+pub mod invitation;
 pub mod link;
 pub mod peer_table;
 pub mod pins;

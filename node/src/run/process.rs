@@ -15,10 +15,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::spawn_blocking;
 use tokio::time::interval;
 
-use crate::audit::AuditFile;
 use crate::config::Limits;
+use crate::config::PARENT_PID;
 use crate::exit::{Exit, ExitError};
-use crate::{health, peers};
+use crate::run::audit::AuditFile;
+use crate::{ops, peers};
 
 /// Open files besides database tables and incoming connections: logs, the rollback guard, tokens,
 /// the admin socket, and idle connections to peers.
@@ -26,9 +27,6 @@ const OTHERS_MAX: usize = 96;
 
 /// How often the audit file is looked for.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The environment variable with the process id of the parent that a node must not outlive.
-pub const PARENT_PID: &str = "QUORATE_PARENT_PID";
 
 /// Makes the kernel kill this process when the thread that started it ends, if `quorate dev` or a
 /// test started it. Call this before anything is opened.
@@ -74,7 +72,7 @@ pub fn harden() -> Result<(), ExitError> {
 pub(super) fn allow_open_files(limits: &Limits) -> Result<(), ExitError> {
     let connections_max = limits.connections_max;
     let needed =
-        [connections_max, health::CONNECTIONS_MAX, peers::accept::OPEN_FILES_MAX, OPEN_TABLES_MAX.into(), OTHERS_MAX];
+        [connections_max, ops::CONNECTIONS_MAX, peers::accept::OPEN_FILES_MAX, OPEN_TABLES_MAX.into(), OTHERS_MAX];
     let needed = needed.into_iter().fold(0, usize::saturating_add);
     let needed = u64::try_from(needed).unwrap_or(u64::MAX);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);

@@ -8,14 +8,14 @@ use tokio_rustls::TlsAcceptor;
 
 use super::drain::Drain;
 use crate::api::SignerService;
-use crate::chain_head::ChainHead;
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::health::{ClusterMetrics, Monitor};
-use crate::http_server;
+use crate::http;
 use crate::keys::Keyring;
 use crate::metrics::Metrics;
+use crate::ops::health::{ClusterMetrics, Monitor};
 use crate::sign::SignPath;
+use crate::sign::chain_head::ChainHead;
 
 /// What the signer API needs.
 pub(super) struct Signing {
@@ -48,7 +48,7 @@ impl Signing {
         let service = SignerService::new(Arc::clone(&path), api, self.metrics);
         let mut in_progress = path.admission().in_progress();
         drain.set_in_progress(true);
-        http_server::serve(listener, self.tls, limits, service, drain.stop_signing()).await;
+        http::serve(listener, self.tls, limits, service, drain.stop_signing()).await;
         // Forwarded requests do not come through this listener, so they may still be in progress.
         drop(in_progress.wait_for(|count| *count == 0).await);
         drain.set_in_progress(false);

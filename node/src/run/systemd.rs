@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::interval;
 
-use crate::health::Monitor;
+use crate::ops::health::Monitor;
 use crate::problems::Problems;
 
 /// The environment variable with the socket for reports.

@@ -10,10 +10,10 @@ use tezos::message::SignableMessage;
 use tezos::{ChainId, Digest, Kind, LevelRound};
 use tokio::time::Instant;
 
-use super::client::Sender;
+use super::sender::Sender;
 use crate::metrics::{Metrics, Unsigned, Via};
-use crate::reply::{Known, Refused, Reply};
 use crate::request::SignerRequest;
+use crate::request::reply::{Known, Refused, Reply};
 
 /// One request, and what this node knows of it so far.
 #[derive(Debug)]

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::context::RequestContext;
 use crate::cluster::{Cluster, View};
 use crate::peers::FORWARDED_MAX;
-use crate::reply::{Failed, Reply};
+use crate::request::reply::{Failed, Reply};
 
 /// The way from this node to the leader.
 #[derive(Debug)]

@@ -8,10 +8,10 @@ use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
 use super::SignPath;
-use super::client::Sender;
+use super::sender::Sender;
 use crate::cluster::{Forwarded, KeyHolder, NodeShares};
 use crate::keys::KeyStatus;
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 use crate::request::{PartRequest, Parts, SignerRequest};
 
 impl KeyHolder for SignPath {

@@ -21,7 +21,7 @@ use super::context::RequestContext;
 use crate::cluster::after;
 use crate::keys::SignError;
 use crate::keys::share::Share;
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 use crate::request::{PartRequest, Parts, SignRequest, SignerRequest};
 
 /// How much of another node's error is shown.

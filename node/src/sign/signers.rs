@@ -9,7 +9,7 @@ use tezos::message::ConsensusMessage;
 use super::SignPath;
 use super::context::RequestContext;
 use crate::keys::{SignError, Signer};
-use crate::reply::Failed;
+use crate::request::reply::Failed;
 
 impl SignPath {
     /// Checks that this node can sign `message`, before the watermark is raised in vain. A recorded

@@ -12,11 +12,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Witness;
 use super::tally::{Count, Day, Tally};
-use crate::chain_head::ChainHead;
 use crate::cluster::Cluster;
 use crate::config::{Config, MINUTE};
 use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::Position;
+use crate::sign::chain_head::ChainHead;
 
 /// A block is final when the chain has this number of blocks after it.
 const FINAL: u32 = 2;

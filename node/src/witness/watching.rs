@@ -16,11 +16,11 @@ use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Finding, Witness, rule};
-use crate::chain_head::ChainHead;
 use crate::cluster::{Cluster, after, proven};
 use crate::config::{MINUTE, Times};
 use crate::octez_node::OctezNode;
 use crate::octez_node::mempool::Pending;
+use crate::sign::chain_head::ChainHead;
 
 /// After this number of looks without its own last preattestation, the cluster would not see another one.
 const UNSEEN_MAX: u32 = 10;

@@ -17,7 +17,7 @@ use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::time_of_day;
 use crate::real::world::{NODES, PATIENCE};
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 
 /// The path in Debian's package `libfaketime`.
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";

@@ -8,7 +8,7 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::world::PATIENCE;
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

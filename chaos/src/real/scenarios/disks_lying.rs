@@ -17,7 +17,7 @@ use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
 use crate::real::world::{NODES, PATIENCE};
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

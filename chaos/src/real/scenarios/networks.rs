@@ -1,8 +1,8 @@
 //! Cuts and disturbs the network between the nodes. All requests come through a load balancer, which
 //! may reach other nodes than the leader does.
 
-use node::audit::monotonic_us;
 use node::peers::transport::PACKET_MAX;
+use node::run::audit::monotonic_us;
 
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;

@@ -14,7 +14,7 @@ use crate::real::power::{Fsync, arm_power_cut};
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::test_keys::TestKey;
 use crate::real::world::{NODES, PATIENCE};
-use node::audit::monotonic_us;
+use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node::api::SignerService;
-use node::chain_head::ChainHead;
 use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
 use node::metrics::Metrics;
 use node::run::{Drain, watch_capabilities};
 use node::sign::SignPath;
+use node::sign::chain_head::ChainHead;
 use node::witness::Witness;
 use raft_store::audit::AuditSink;
 use raft_store::hello::Power;

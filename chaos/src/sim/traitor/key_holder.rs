@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use node::cluster::{Forwarded, KeyHolder, NodeShares};
 use node::keys::KeyStatus;
-use node::reply::Reply;
+use node::request::reply::Reply;
 use node::request::{PartRequest, Parts, SignerRequest};
 use tezos::PublicKeyHash;
 use tokio::time::Instant;

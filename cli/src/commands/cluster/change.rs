@@ -12,7 +12,7 @@ use node::admin::{AdminClient, NodeReport, Status};
 use node::cluster::MemberSpec;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
-use node::load_balancers;
+use node::ops::load_balancers;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;

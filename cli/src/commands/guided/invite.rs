@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use node::admin::{AdminClient, Status};
 use node::exit::ExitError;
-use node::invitation::{Code, Invitation, short};
-use node::load_balancers;
+use node::ops::load_balancers;
+use node::peers::invitation::{Code, Invitation, short};
 use raft_store::replica::system_clock;
 use tokio::time::{Instant, sleep};
 

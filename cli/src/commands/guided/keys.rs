@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use node::cluster::Rival;
 use node::exit::ExitError;
-use node::invitation::short;
 use node::octez_node::OctezNode;
+use node::peers::invitation::short;
 use rules::member::Fingerprint;
 use rules::state::KeyRole;
 use tezos::{PublicKey, PublicKeyHash};

@@ -1,7 +1,7 @@
 //! Says what to do on the machine of the baker, once the cluster signs.
 
 use node::exit::ExitError;
-use node::load_balancers;
+use node::ops::load_balancers;
 use rules::state::KeyRole;
 
 use super::{invite, keys};

@@ -2,7 +2,7 @@
 
 use node::admin::{Status, WatermarkExport};
 use node::exit::ExitError;
-use node::invitation::Welcome;
+use node::peers::invitation::Welcome;
 use node::peers::tls_transport::key_at;
 use rules::member::Member;
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
-use node::invitation::short;
 use node::octez_node::OctezNode;
+use node::peers::invitation::short;
 use rules::state::KeyRole;
 
 use super::baker::{self, Baker};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use node::config::PasswordSource;
 use node::input;
-use node::invitation::Code;
 use node::keys::password::{Password, read_passwords};
 use node::keys::share_file::{Locked, ShareFile};
+use node::peers::invitation::Code;
 use tezos::{DecryptError, EncryptedSecretKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
-use node::invitation::Code;
 use node::keys::password::Password;
 use node::keys::share::ShareReport;
 use node::keys::share_file::{Locked, ShareFile};
+use node::peers::invitation::Code;
 use raft_store::disk;
 use serde::Serialize;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature};

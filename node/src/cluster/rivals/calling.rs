@@ -25,8 +25,8 @@ use crate::cluster::peer_server::not_handled;
 use crate::cluster::{Cluster, Inner, after};
 use crate::peers::tls_transport;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
-use crate::reply::Reply;
 use crate::request::SignerRequest;
+use crate::request::reply::Reply;
 
 /// The time between two calls to one address.
 const CALL_INTERVAL: Duration = Duration::from_secs(1);

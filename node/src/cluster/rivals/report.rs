@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use super::{OldNode, Verdict};
 use crate::cluster::Cluster;
-use crate::invitation::short;
-use crate::reply::Failed;
+use crate::peers::invitation::short;
+use crate::request::reply::Failed;
 
 /// A verdict is logged again only after this time without it.
 const QUIET_TIME: Duration = Duration::from_secs(600);

@@ -17,7 +17,7 @@ use crate::cluster::{Capabilities, View};
 use crate::config::{Limits, Times};
 use crate::exit::{Exit, ExitError};
 use crate::keys::Keyring;
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 use crate::request::{SignRequest, SignerRequest};
 use crate::sign::tests::signer::TestSigner;
 

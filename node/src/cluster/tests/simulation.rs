@@ -13,7 +13,6 @@ use raft_store::runtime::Process;
 use rules::member::{Fingerprint, Member as Address};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::chain_head::ChainHead;
 use crate::cluster::{Cluster, Setup, View};
 use crate::config::{Limits, Snapshots, Times};
 use crate::keys::Keyring;
@@ -23,6 +22,7 @@ use crate::peers::transport::{
     CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
 };
 use crate::sign::SignPath;
+use crate::sign::chain_head::ChainHead;
 
 /// The time that each message and each fsync takes.
 pub(crate) const DELAY: Duration = Duration::from_millis(2);

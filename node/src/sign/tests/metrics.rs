@@ -62,7 +62,7 @@ async fn a_request_that_waits_for_a_token_is_counted_once_r45() {
 async fn the_metrics_show_each_high_watermark() {
     let (world, signer) = cluster(1, Curve::Ed25519).await;
     signature(&world.ask(1, sign_request(&signer.key(), attestation(10, 1))).await);
-    let source: crate::health::Source = Arc::new(|| crate::health::Facts {
+    let source: crate::ops::health::Source = Arc::new(|| crate::ops::health::Facts {
         view: crate::cluster::View {
             me: Some(1),
             leader: Some(1),
@@ -72,10 +72,10 @@ async fn the_metrics_show_each_high_watermark() {
         },
         ..Default::default()
     });
-    let monitor = crate::health::Monitor::start(source, &Times::default());
+    let monitor = crate::ops::health::Monitor::start(source, &Times::default());
     let node = &world.nodes[&1];
     let replica = node.path.replica().clone();
-    node.metrics.register_collector(crate::health::ClusterMetrics::new(replica, monitor));
+    node.metrics.register_collector(crate::ops::health::ClusterMetrics::new(replica, monitor));
     let text = node.metrics.text().unwrap();
     let short: String = signer.key().hash().to_string().chars().take(12).collect();
     let watermark =

@@ -17,8 +17,8 @@ use crate::cluster::tests::simulation::{self, Hops, lock};
 use crate::config::Limits;
 use crate::keys::{Keyring, Signer};
 use crate::metrics::Metrics;
-use crate::reply::Reply;
 use crate::request::SignerRequest;
+use crate::request::reply::Reply;
 use crate::sign::SignPath;
 
 /// The nodes and the network between them.

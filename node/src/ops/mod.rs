@@ -1,5 +1,10 @@
 //! The port for health, metrics and status. It is read-only.
 
+pub mod health;
+pub(crate) mod heartbeat_url;
+pub mod load_balancers;
+mod page;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -12,13 +17,11 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::Monitor;
-use super::evaluate::{Check, Health};
-use super::facts::Facts;
+use self::health::{Check, Facts, Health, Monitor};
 use crate::config::Limits;
-use crate::http_server::{Handler, serve};
+use crate::http::{Handler, serve};
 use crate::metrics::Metrics;
-use crate::reply;
+use crate::request::reply;
 
 /// The maximum number of connections.
 pub(crate) const CONNECTIONS_MAX: usize = 32;

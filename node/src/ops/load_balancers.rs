@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use crate::config::{Config, Times};
 
-const HAPROXY: &str = include_str!("../../deploy/haproxy.cfg");
-const NGINX: &str = include_str!("../../deploy/nginx.conf");
+const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
+const NGINX: &str = include_str!("../../../deploy/nginx.conf");
 /// The first node in these files.
 const EXAMPLE: &str = "10.0.0.1:6732";
 /// An address of the load balancer itself that may stand for this node.

@@ -6,7 +6,6 @@
 mod evaluate;
 mod facts;
 mod metrics;
-mod ops;
 
 #[cfg(test)]
 mod tests;
@@ -24,7 +23,6 @@ use crate::config::Times;
 pub use evaluate::{Check, Health, HealthEvaluator, NodeRole};
 pub use facts::{Facts, Source};
 pub use metrics::ClusterMetrics;
-pub(crate) use ops::{CONNECTIONS_MAX, Ops, Pages, serve_ops};
 
 /// The time between two evaluations.
 const INTERVAL: Duration = Duration::from_millis(250);

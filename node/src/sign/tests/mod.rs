@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::cluster::{Forwarded, KeyHolder as _};
-use crate::reply::Failed;
 use crate::request::SignRequest;
+use crate::request::reply::Failed;
 use signer::TestSigner;
 use world::World;
 

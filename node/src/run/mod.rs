@@ -14,9 +14,12 @@
 //! After a boot, a volume or an address may be missing for a while. Under systemd, the node then
 //! waits (`waiting`). Keystores open later, while the node runs (`late_keys`).
 
+pub mod audit;
 mod capabilities;
 mod drain;
 mod late_keys;
+mod log;
+mod power;
 mod process;
 mod signing;
 mod systemd;
@@ -40,25 +43,25 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::admin::{self, Admin};
-use crate::audit::AuditFile;
-use crate::chain_head::ChainHead;
 use crate::cluster::{Cluster, Setup};
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
-use crate::health::{Facts, Monitor, Ops, serve_ops};
-use crate::http_server::tls::Certificate;
+use crate::http::tls::Certificate;
 use crate::metrics::Metrics;
+use crate::ops::health::{Facts, Monitor};
+use crate::ops::{Ops, heartbeat_url, serve_ops};
 use crate::peers::guests::SharedHost;
 use crate::peers::tls_transport::TlsTransport;
-use crate::power::PowerGauges;
 use crate::problems::Problems;
-use crate::{heartbeat, power, telemetry};
+use crate::run::audit::AuditFile;
+use crate::run::power::PowerGauges;
+use crate::sign::chain_head::ChainHead;
 pub use capabilities::watch as watch_capabilities;
 pub use drain::Drain;
 use late_keys::LateKeys;
 pub use process::Signals;
-pub use process::{PARENT_PID, die_with_parent, harden};
 use process::{allow_open_files, catch_hangup, reopen_audit};
+pub use process::{die_with_parent, harden};
 use signing::Signing;
 use waiting::retry;
 
@@ -79,7 +82,7 @@ fn start(file: &Path) -> Result<(), ExitError> {
     harden()?;
     let config = Config::load(file)?;
     allow_open_files(&config.signer.limits)?;
-    let _log = telemetry::init(config.log.clone()).map_err(ExitError::failed)?;
+    let _log = log::init(config.log.clone()).map_err(ExitError::failed)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -229,7 +232,7 @@ fn watch_chain(admin: &Arc<Admin>, tasks: &mut JoinSet<()>) -> ChainHead {
         tasks.spawn(witness.clone().watch(cluster.clone(), mempool, times));
     }
     if let Some(url) = config.heartbeat_url.clone() {
-        tasks.spawn(heartbeat::send(url, Arc::clone(admin)));
+        tasks.spawn(heartbeat_url::send(url, Arc::clone(admin)));
     }
     head
 }

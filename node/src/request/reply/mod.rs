@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tezos::Signature;
 
-use crate::sign::ClientAddress;
+use crate::request::ClientAddress;
 
 pub use failed::Failed;
 pub use refused::Refused;

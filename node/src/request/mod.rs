@@ -1,5 +1,10 @@
 //! Requests to the signer. A follower forwards them to the leader unchanged.
 
+mod client_address;
+pub mod reply;
+
+pub use client_address::ClientAddress;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

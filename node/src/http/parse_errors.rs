@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
 
-use crate::reply::trace_body;
+use crate::request::reply::trace_body;
 
 /// A connection on which each error has a body.
 #[derive(Debug)]

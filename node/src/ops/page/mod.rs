@@ -10,15 +10,16 @@ use rules::state::{EnrolledKey, WatermarkState};
 use tezos::PublicKeyHash;
 
 use crate::admin::{Admin, NodeReport, Outlook, Status, duration, leader_clock, status};
-use crate::health::{Check, Health, Monitor, Pages};
-use crate::load_balancers;
 use crate::metrics::Metrics;
+use crate::ops::Pages;
+use crate::ops::health::{Check, Health, Monitor};
+use crate::ops::load_balancers;
 
-const STYLE: &str = include_str!("page/style.css");
+const STYLE: &str = include_str!("style.css");
 
 /// Returns the page of this node as HTML.
 #[must_use]
-pub fn render(admin: &Admin, monitor: &Monitor, metrics: &Metrics) -> String {
+fn render(admin: &Admin, monitor: &Monitor, metrics: &Metrics) -> String {
     let (status, health, recent) = (status(admin), monitor.health(), metrics.recent());
     let signing = &status.signing;
     let now_s = leader_clock(&admin.cluster.view().borrow()).as_secs();

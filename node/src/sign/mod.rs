@@ -15,10 +15,11 @@
 //! **Invariant:** nothing here decides whether a level and round may be signed. The permission is a
 //! committed entry, which the replica turns into a grant. Leadership only says which node to ask.
 
-mod client;
+pub mod chain_head;
 mod context;
 mod forward;
 mod key_holder;
+mod sender;
 mod shared;
 mod signers;
 
@@ -40,18 +41,18 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Admission;
-use crate::chain_head::ChainHead;
 use crate::cluster::{Cluster, LastSigned, StateCheck};
 use crate::config::{Limits, Times};
 use crate::keys::Keyring;
 use crate::metrics::{Metrics, Stage, Via};
 use crate::peers::FORWARDED_MAX;
-use crate::reply::{Failed, Reply};
+use crate::request::ClientAddress;
 use crate::request::SignerRequest;
-pub use client::ClientAddress;
-use client::Sender;
+use crate::request::reply::{Failed, Reply};
+use crate::sign::chain_head::ChainHead;
 use context::RequestContext;
 use forward::Forwarder;
+use sender::Sender;
 
 /// The part of a node that replies to signing requests.
 #[derive(Debug)]

@@ -84,7 +84,7 @@ mod tests {
     use rules::state::Policy;
 
     use super::*;
-    use crate::reply::{Known, Refused};
+    use crate::request::reply::{Known, Refused};
 
     /// Returns a key that may sign a little on one chain.
     fn enrolled_key(client: &PublicKey) -> EnrolledKey {

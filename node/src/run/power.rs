@@ -28,7 +28,7 @@ const FILE_BYTES_MAX: usize = 64;
 const SYSTEM: &str = "/sys/class/power_supply";
 
 /// Publishes the power supply of this machine. Runs until it is aborted.
-pub async fn watch(source: PowerSource, power: watch::Sender<Power>, gauges: PowerGauges, problems: Problems) {
+pub(super) async fn watch(source: PowerSource, power: watch::Sender<Power>, gauges: PowerGauges, problems: Problems) {
     let mut last = None;
     let mut files = FileReader::default();
     loop {
@@ -70,14 +70,14 @@ fn publish(now: &Result<Power, String>, power: &watch::Sender<Power>, gauges: &P
 
 /// The metrics of the power supply. A node without the setting `power` does not have them.
 #[derive(Clone, Debug, Default)]
-pub struct PowerGauges {
+pub(super) struct PowerGauges {
     on_battery: Gauge,
     unknown: Gauge,
 }
 
 impl PowerGauges {
     /// Creates the metrics. Nothing is known at first.
-    pub fn new(metrics: &Metrics) -> Self {
+    pub(super) fn new(metrics: &Metrics) -> Self {
         let gauges = Self::default();
         gauges.set(Power::Unknown, true);
         let help = "1 if the machine runs on a battery";

@@ -11,8 +11,9 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::cluster::{Capabilities, View};
 use crate::metrics::{Metrics, Stage, Via};
+use crate::ops::{Ops, Pages, serve_ops};
 use crate::peers::peer_table::PeerState;
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 fn leader() -> Facts {
     Facts {
@@ -227,7 +228,7 @@ async fn every_series_exists_before_its_first_count() {
     for kind in consensus {
         replies.extend([(kind, signed(false)), (kind, signed(true))]);
     }
-    for (reply, status, ..) in crate::reply::tests::rows() {
+    for (reply, status, ..) in crate::request::reply::tests::rows() {
         probe.metrics.count_response(status);
         let kinds = consensus.into_iter().chain(["operation", "possession", "unread"]);
         replies.extend(kinds.map(|kind| (kind, reply.clone())));

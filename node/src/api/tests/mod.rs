@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::config::{Config, SignerApi};
-use crate::http_server::{serve, tls::Certificate};
+use crate::http::{serve, tls::Certificate};
 use crate::sign::tests::attestation;
 use crate::sign::tests::signer::TestSigner;
 use crate::sign::tests::world::{World, enrollment};

@@ -46,7 +46,7 @@ pub use self::rule::Verdict;
 pub(crate) use self::rule::proven;
 use super::{Cluster, Inner, after, responds};
 use crate::config::{DISTANCE_MAX, stretch};
-use crate::reply::{Failed, Refused};
+use crate::request::reply::{Failed, Refused};
 
 /// The time in which a node gets a card from each node that calls it. A call needs three round trips, and nobody has
 /// measured the distance between two clusters.

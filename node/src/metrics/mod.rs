@@ -22,7 +22,7 @@ use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
 use self::conflicts::{Conflicts, ConflictsByKey};
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 pub use recent::{MINUTES, Minute, Recent, Unsigned};
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];

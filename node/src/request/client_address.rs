@@ -1,20 +1,9 @@
-//! The sender of a request, for the log and the status.
+//! The address of a client, for the log and the status.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use hyper::Request;
-
-use crate::metrics::Via;
-
-/// The sender of a request.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Sender {
-    /// A client of the signer API on this node.
-    Client(ClientAddress),
-    /// The node that forwarded it, and knows the client.
-    Node(u64),
-}
 
 /// The address of a client.
 ///
@@ -50,47 +39,6 @@ impl ClientAddress {
 fn parse(text: &str) -> Option<IpAddr> {
     let with_port = || text.parse().ok().as_ref().map(SocketAddr::ip);
     text.parse().ok().or_else(with_port)
-}
-
-impl Default for Sender {
-    fn default() -> Self {
-        Self::Client(ClientAddress::default())
-    }
-}
-
-impl Sender {
-    /// Returns the path of a request that this node decides.
-    pub(super) const fn via(self) -> Via {
-        match self {
-            Self::Client(_) => Via::Here,
-            Self::Node(_) => Via::Peer,
-        }
-    }
-
-    /// Returns the node that forwarded the request, if one did.
-    pub(super) const fn node(self) -> Option<u64> {
-        match self {
-            Self::Client(_) => None,
-            Self::Node(node) => Some(node),
-        }
-    }
-
-    /// Returns the client, if this node knows it.
-    pub(super) const fn client(self) -> Option<ClientAddress> {
-        match self {
-            Self::Client(client) if client.is_known() => Some(client),
-            Self::Client(_) | Self::Node(_) => None,
-        }
-    }
-}
-
-impl fmt::Display for Sender {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Client(client) => client.fmt(out),
-            Self::Node(node) => write!(out, "node {node}, whose status has the client"),
-        }
-    }
 }
 
 impl fmt::Display for ClientAddress {
