@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
+use cli::local::AdminClient;
 use client::{Client, Options};
-use node::admin::{AdminClient, NodeReport, Status};
+use node::admin::{NodeReport, Status};
 use node::cluster::MemberSpec;
 use node::exit::ExitError;
 use raft_store::replica::Committed;

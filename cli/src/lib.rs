@@ -4,6 +4,7 @@
 pub mod commands;
 pub mod dev;
 pub mod keys_file;
+pub mod local;
 pub mod migrate;
 mod path_argument;
 pub mod recovery;

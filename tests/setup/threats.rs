@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::admin::AdminClient;
+use cli::local::AdminClient;
 use serde_json::{Value, json};
 
 use super::site::{SCRIPT, Site};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use checker::history::{Event, Line};
 use cli::dev::deadline::{Deadline, wait_for};
 use cli::dev::ports::Ports;
-use node::admin::{AdminClient, KeyReport, Status};
+use cli::local::AdminClient;
+use node::admin::{KeyReport, Status};
 use raft_store::disk;
 
 use super::audit;

@@ -10,8 +10,9 @@ use std::path::Path;
 use node::exit::ExitError;
 
 use self::findings::Findings;
-use super::machine::Machine;
-use super::{CONFIG, runtime};
+use super::CONFIG;
+use crate::local::machine::Machine;
+use crate::local::runtime;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Check {

@@ -13,7 +13,8 @@ use node::config::is_host_and_port;
 use node::exit::{Exit, ExitError};
 
 use super::args::Json;
-use super::{output, status, with_node};
+use super::status;
+use crate::local::{output, with_node};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {

@@ -9,7 +9,8 @@ use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::disk;
 use raft_store::identity::ClusterState;
 
-use super::{CONFIG, output, user};
+use super::CONFIG;
+use crate::local::{output, user};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

@@ -16,7 +16,7 @@ mod secret_text;
 mod share_import;
 mod shares;
 pub(super) mod signer_files;
-mod silence;
+pub(super) mod silence;
 mod split;
 mod token;
 
@@ -27,10 +27,11 @@ use node::admin::ReloadResponse;
 use node::run::harden;
 use tezos::PublicKeyHash;
 
+use super::ExitError;
 use super::args::Json;
 use super::guided::{invite, keys};
-use super::machine::Machine;
-use super::{ExitError, output, with_node};
+use crate::local::machine::Machine;
+use crate::local::{output, with_node};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {

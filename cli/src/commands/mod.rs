@@ -9,13 +9,9 @@ mod cluster;
 mod guided;
 mod init;
 mod key;
-mod machine;
-mod output;
 mod package_files;
 mod status;
 mod typed;
-mod user;
-mod wallets;
 mod watermarks;
 
 #[cfg(test)]
@@ -26,7 +22,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use node::admin::AdminClient;
 use node::config::CONFIG;
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
@@ -36,8 +31,9 @@ use node::run::audit::AuditFile;
 use node::{input, keys, run};
 
 use self::guided::{invite, join, setup};
-use self::machine::Machine;
 use crate::dev;
+use crate::local::machine::Machine;
+use crate::local::{output, user};
 
 /// Remote signer for Tezos bakers that runs on three nodes
 #[derive(Debug, Parser)]
@@ -202,18 +198,4 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
     }
     output::line(&format!("{} is valid", file.display()));
     Ok(())
-}
-
-/// Runs `work` with a client of the node's admin socket.
-fn with_node<T>(file: &Path, work: impl AsyncFnOnce(AdminClient) -> Result<T, ExitError>) -> Result<T, ExitError> {
-    let config = Config::load(file)?;
-    let client = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
-    runtime()?.block_on(work(client))
-}
-
-fn runtime() -> Result<tokio::runtime::Runtime, ExitError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| ExitError::io(format!("cannot start the async runtime: {error}")))
 }

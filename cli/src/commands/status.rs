@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use node::admin::{AdminClient, NodeReport, Status, duration};
+use node::admin::{NodeReport, Status, duration};
 use node::exit::ExitError;
 use raft_store::hello::Power;
 use rules::state::NodeStatus;
 use tokio::time::{Instant, sleep};
 
-use super::{output, with_node};
+use crate::local::{AdminClient, output, with_node};
 
 /// Prints the status of this node, or also that of all `nodes`.
 pub(super) fn run(file: &Path, nodes: bool, json: bool) -> Result<(), ExitError> {

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use node::input;
 use tezos::typed::{is_hidden, trim};
 
-use super::output;
+use crate::local::output;
 
 /// Returns the arguments without hidden characters, spaces and quotes around them, and with each member of a
 /// cluster as a separate one.

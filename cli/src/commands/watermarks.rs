@@ -1,10 +1,9 @@
 //! `quorate watermarks`: exports high watermarks, as a backup or for octez-signer, and raises them.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::thread;
+use std::{fs, thread};
 
 use clap::{Subcommand, ValueEnum};
 use node::admin::WatermarkExport;
@@ -17,7 +16,7 @@ use tezos::PublicKeyHash;
 
 use super::key::change::Raise;
 use super::key::signer_files::{SIGNER, SignerFile, exists, listed, now};
-use super::{output, user, with_node};
+use crate::local::{output, user, with_node};
 use crate::migrate::octez;
 use crate::recovery;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::{Client, Options};
 use futures_util::future::try_join_all;
-use node::admin::{AdminClient, KeyReport, Status};
+use node::admin::{KeyReport, Status};
 use node::exit::ExitError;
 use node::http_client;
 use tezos::PublicKey;
@@ -15,6 +15,7 @@ use super::deadline::{Deadline, POLL, wait_for};
 use super::keys;
 use super::ports::Ports;
 use super::process::NodeProcess;
+use crate::local::AdminClient;
 
 /// A cluster of three nodes. Dropping it kills them.
 #[derive(Debug)]

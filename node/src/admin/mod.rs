@@ -5,7 +5,6 @@
 
 mod advice;
 mod checks;
-mod client;
 mod clocks;
 mod error;
 pub(crate) mod half_dead;
@@ -31,7 +30,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use advice::duration;
-pub use client::AdminClient;
 pub use clocks::leader_clock;
 pub(crate) use inviting::complete_invitations;
 pub use key_status::{NodeKeyStatus, check_no_token_has, key_set_to_deterministic};

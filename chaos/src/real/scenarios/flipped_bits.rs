@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use checker::history::HighWatermark;
 use cli::dev::deadline::Deadline;
-use node::admin::AdminClient;
+use cli::local::AdminClient;
 use raft_store::disk;
 use rand::RngExt as _;
 use rustix::process::Signal;

@@ -11,7 +11,7 @@ use tezos::PublicKeyHash;
 use super::findings::{Cost, Findings};
 use crate::commands::key::old_signer::NO_KEY;
 use crate::commands::key::secret_input;
-use crate::commands::wallets::Wallet;
+use crate::local::wallets::Wallet;
 
 pub(super) async fn look(findings: &mut Findings, typed: &str) -> Result<(), ExitError> {
     let full = if typed.contains("://") { typed.to_owned() } else { format!("http://{typed}") };

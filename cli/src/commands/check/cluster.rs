@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use node::admin::{AdminClient, ExportedKey, Outlook, Status, duration};
+use node::admin::{ExportedKey, Outlook, Status, duration};
 use node::cluster::Verdict;
 use node::config::Config;
 use node::exit::ExitError;
@@ -16,7 +16,8 @@ use tokio::time::timeout;
 use super::findings::{Cost, Findings};
 use crate::commands::key::enroll::voting_command;
 use crate::commands::key::old_signer;
-use crate::commands::machine::Machine;
+use crate::local::AdminClient;
+use crate::local::machine::Machine;
 
 /// A refused request matters for so many seconds, and a backup is good for so many.
 const REFUSED_S: u64 = 300;

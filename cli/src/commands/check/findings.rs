@@ -3,7 +3,7 @@
 use node::exit::ExitError;
 use node::input::without_secrets;
 
-use crate::commands::output::line;
+use crate::local::output::line;
 
 /// What a problem costs. The first is the most expensive.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]

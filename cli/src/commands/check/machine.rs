@@ -9,8 +9,8 @@ use node::exit::ExitError;
 use node::keys::{Keyring, credential};
 
 use super::findings::{Cost, Findings};
-use crate::commands::machine::{Machine, run, systemctl};
-use crate::commands::user;
+use crate::local::machine::{Machine, run, systemctl};
+use crate::local::user;
 
 /// Returns the status of the node, if it runs.
 pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<Status> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use node::admin::{AdminClient, NodeReport, Status};
+use node::admin::{NodeReport, Status};
 use node::cluster::MemberSpec;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::commands::key::check;
 use crate::commands::status::settled;
-use crate::commands::{output, with_node};
+use crate::local::{AdminClient, output, with_node};
 
 /// How long the command waits for the next step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);

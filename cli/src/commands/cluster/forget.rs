@@ -10,7 +10,7 @@ use rules::command::OperatorCommand;
 use rules::lost_cluster::{LostCluster, LostNode, Orders};
 use rules::member::Member;
 
-use crate::commands::{output, with_node};
+use crate::local::{output, with_node};
 
 pub(super) fn run(file: &Path, address: &str, yes: bool) -> Result<(), ExitError> {
     with_node(file, async |node| {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
-use node::admin::{AdminClient, EXPORT_FORMAT, Status, WatermarkExport, check_no_token_has, duration};
+use node::admin::{EXPORT_FORMAT, Status, WatermarkExport, check_no_token_has, duration};
 use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
@@ -17,7 +17,7 @@ use tezos::{ChainId, Level};
 
 use crate::commands::args::chain_and_first_level;
 use crate::commands::key::signer_files::SignerFile;
-use crate::commands::{output, with_node};
+use crate::local::{AdminClient, output, with_node};
 use crate::migrate;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 

@@ -8,8 +8,8 @@ use rules::state::KeyRole;
 use tezos::{ChainId, PublicKey, PublicKeyHash};
 
 use super::talk::{self, remark};
-use crate::commands::output::note;
-use crate::commands::wallets::Wallet;
+use crate::local::output::note;
+use crate::local::wallets::Wallet;
 
 /// A baker, and the keys that the chain names for it.
 pub(super) struct Baker {

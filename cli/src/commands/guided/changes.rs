@@ -7,7 +7,7 @@ use tezos::PublicKeyHash;
 
 use super::baker::Baker;
 use super::talk;
-use crate::commands::machine::Machine;
+use crate::local::machine::Machine;
 
 /// Checks that another baker exists, and that the enrolled keys are not all those of a different one.
 pub(super) async fn check_baker(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use node::admin::{AdminClient, Status};
+use node::admin::Status;
 use node::exit::ExitError;
 use node::ops::load_balancers;
 use node::peers::invitation::{Code, Invitation, short};
@@ -13,8 +13,9 @@ use tokio::time::{Instant, sleep};
 use super::keys;
 use super::talk::{self, ADDING, and, number};
 use crate::commands::cluster::change::check_responding;
-use crate::commands::machine::{Machine, PAUSE};
-use crate::commands::output::{self, note};
+use crate::local::AdminClient;
+use crate::local::machine::{Machine, PAUSE};
+use crate::local::output::{self, note};
 
 /// How long a line is valid, in seconds. That of a script needs no further yes.
 const VALID_S: u64 = 24 * 3600;

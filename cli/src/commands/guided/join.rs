@@ -16,11 +16,10 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::place::{self, PEERS_PORT, Place};
-use super::settings;
 use super::talk::{self, ADDING};
-use super::{old_node, secrets};
-use crate::commands::machine::Machine;
-use crate::commands::output::note;
+use super::{old_node, secrets, settings};
+use crate::local::machine::Machine;
+use crate::local::output::note;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const VISIT_TIMEOUT: Duration = Duration::from_secs(30);

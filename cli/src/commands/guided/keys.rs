@@ -19,10 +19,10 @@ use super::talk::{self, and, number};
 use super::{recover, requests};
 use crate::commands::args::item;
 use crate::commands::key::check::print_missing;
-use crate::commands::key::enroll::MARGIN;
-use crate::commands::machine::{Machine, run};
-use crate::commands::output::note;
-use crate::commands::wallets::Wallet;
+use crate::commands::key::silence::MARGIN;
+use crate::local::machine::{Machine, run};
+use crate::local::output::note;
+use crate::local::wallets::Wallet;
 
 const IS_OFF: &str =
     "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";

@@ -5,8 +5,8 @@ use node::ops::load_balancers;
 use rules::state::KeyRole;
 
 use super::{invite, keys};
-use crate::commands::machine::Machine;
-use crate::commands::output::note;
+use crate::local::machine::Machine;
+use crate::local::output::note;
 
 pub(super) async fn show_ready(machine: &Machine, count: &str) -> Result<(), ExitError> {
     let (keys, _) = keys::enabled(machine).await?;

@@ -7,7 +7,7 @@ use node::peers::tls_transport::key_at;
 use rules::member::Member;
 
 use super::{keys, talk};
-use crate::commands::machine::{Machine, NEVER_RETURNS, run};
+use crate::local::machine::{Machine, NEVER_RETURNS, run};
 
 /// Asks before a node is given up that may still be of use. It is an error if its cluster needs it.
 pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, yes: bool) -> Result<(), ExitError> {

@@ -8,7 +8,7 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 
 use super::talk;
-use crate::commands::machine::run;
+use crate::local::machine::run;
 
 pub(super) const PEERS_PORT: u16 = 7101;
 

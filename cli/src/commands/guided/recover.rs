@@ -16,8 +16,8 @@ use super::baker::other_signer;
 use super::keys::{self, Add};
 use super::talk::{self, and};
 use crate::commands::cluster::recover::{check_off, read_each};
-use crate::commands::machine::{Machine, run};
-use crate::commands::output::note;
+use crate::local::machine::{Machine, run};
+use crate::local::output::note;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 
 const DIR: &str = "recovering";

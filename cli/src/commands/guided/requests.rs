@@ -7,9 +7,9 @@ use tezos::{ChainId, PublicKey};
 use super::baker::Baker;
 use super::talk::{self, and};
 use crate::commands::args::{authorized_keys, item};
-use crate::commands::machine::Machine;
-use crate::commands::output::note;
-use crate::commands::wallets::Wallet;
+use crate::local::machine::Machine;
+use crate::local::output::note;
+use crate::local::wallets::Wallet;
 
 const EVERYBODY: &str = "Everybody who reaches a node may ask for signatures.";
 

@@ -14,9 +14,9 @@ use super::baker::Baker;
 use super::settings;
 use super::talk::{self, remark};
 use crate::commands::key::secret_input::{self, SecretInput};
-use crate::commands::machine::{Machine, run_with};
-use crate::commands::output;
-use crate::commands::wallets::Wallet;
+use crate::local::machine::{Machine, run_with};
+use crate::local::output;
+use crate::local::wallets::Wallet;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Secrets {

@@ -17,8 +17,8 @@ use zeroize::Zeroizing;
 
 use super::place::{PORTS, Place, is_own, is_private, public};
 use super::talk;
-use crate::commands::machine::Machine;
-use crate::commands::user::PACKAGE_DIR;
+use crate::local::machine::Machine;
+use crate::local::user::PACKAGE_DIR;
 
 /// Writes the first `node.toml` of a machine, and its password.
 pub(super) fn write(

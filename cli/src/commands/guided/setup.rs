@@ -9,18 +9,15 @@ use node::peers::invitation::short;
 use rules::state::KeyRole;
 
 use super::baker::{self, Baker};
-use super::changes;
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
 use super::next_steps::{show_baker, show_ready};
 use super::place::{self, Place};
-use super::recover;
-use super::requests;
-use super::settings;
 use super::talk::{self, and};
+use super::{changes, recover, requests, settings};
 use crate::commands::cluster::recover::{check_new, check_off, read as read_backups};
-use crate::commands::machine::{Machine, NEVER_RETURNS, systemctl};
-use crate::commands::output::note;
+use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
+use crate::local::output::note;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Setup {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use node::exit::{Exit, ExitError};
 use node::input;
 
-use crate::commands::output::{self, note};
+use crate::local::output::{self, note};
 
 /// Returns whether nobody can answer a question.
 pub(super) fn is_script() -> bool {

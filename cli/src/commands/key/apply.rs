@@ -2,16 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use node::admin::{AdminClient, KeyReports, check_no_token_has, key_set_to_deterministic};
+use node::admin::{KeyReports, check_no_token_has, key_set_to_deterministic};
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
 use tezos::PublicKey;
 
-use super::super::{output, with_node};
 use super::silence::{Silence, warn_of_rivals};
 use super::{check, old_signer};
 use crate::keys_file::plan::{self, Step};
 use crate::keys_file::{self, DeclaredKey, warnings};
+use crate::local::{AdminClient, output, with_node};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Args {

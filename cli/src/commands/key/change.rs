@@ -14,10 +14,10 @@ use serde::Serialize;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::super::args::PolicyArgs;
-use super::super::{output, with_node};
 use super::silence::{Silence, warn_of_rivals};
 use super::{check, old_signer};
 use crate::keys_file::{describe, warnings};
+use crate::local::{output, with_node};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::commands) struct KeyArgs {

@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use node::admin::{AdminClient, NodeKeyStatus};
+use node::admin::NodeKeyStatus;
 use node::cluster::NodeShares;
 use node::exit::ExitError;
 use serde::Serialize;
 use tezos::PublicKeyHash;
 
 use super::super::status::settled;
-use super::super::{output, with_node};
 use super::shares::SharedKey;
+use crate::local::{AdminClient, output, with_node};
 
 /// What a node reports for a key that it does not have.
 const NO_SECRET_KEY: &str = "this node does not have the secret key";
@@ -222,8 +222,9 @@ impl std::fmt::Display for Row {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use node::keys::KeyStatus;
+
+    use super::*;
 
     #[test]
     fn a_row_has_an_error_for_each_node_that_cannot_sign() {

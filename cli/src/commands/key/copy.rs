@@ -12,9 +12,9 @@ use node::input;
 use serde::de::DeserializeOwned;
 use tezos::PublicKeyHash;
 
-use super::super::output;
 use super::keystore::KeystoreArg;
 use super::token::{self, Name, find, with_token};
+use crate::local::output;
 
 /// An encrypted key has about 3,000 bytes.
 const BYTES_MAX: usize = 65_536;

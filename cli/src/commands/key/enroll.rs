@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use node::admin::{AdminClient, KeyPolicyReport, KeyReports};
+use node::admin::{KeyPolicyReport, KeyReports};
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
@@ -12,7 +12,6 @@ use rules::state::{Chains, KeyRole, SignatureMode};
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round};
 
 use super::super::args::{KeyRef, PolicyArgs};
-use super::super::{output, with_node};
 use super::apply::check_plan;
 use super::change::warn_of_losses;
 use super::check;
@@ -20,8 +19,10 @@ use super::imported::{self, WatermarkSource};
 use super::old_signer::{self, OldSigner};
 use super::shares::EXPERIMENTAL;
 use super::signer_files::now;
+use super::silence::{MARGIN, first_level, warn_of_rivals};
 use crate::keys_file::plan::Step;
 use crate::keys_file::{self, warnings};
+use crate::local::{AdminClient, output, with_node};
 use crate::migrate;
 
 #[derive(Debug, clap::Args)]
@@ -71,18 +72,6 @@ pub(in crate::commands) struct Args {
 
 /// How far above the head the first level is.
 ///
-/// The old signer may have signed the next two levels, and the head may be 90 seconds old, which is 15
-/// levels on Mainnet. Twice that costs three minutes.
-pub(in crate::commands) const MARGIN: u32 = 30;
-
-/// Returns a level that the old signer cannot have signed.
-pub(super) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), ExitError> {
-    let (chain, head) = node.head().await?;
-    let first = head.get().checked_add(MARGIN).and_then(Level::new);
-    let first_level = first.ok_or_else(|| ExitError::failed(format!("no level is {MARGIN} above {head}")))?;
-    Ok((chain, first_level))
-}
-
 impl Args {
     pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
         with_node(file, async |node| {
@@ -212,7 +201,7 @@ impl Args {
         };
         let keys: Vec<_> = steps.iter().filter_map(Step::enables).collect();
         old_signer::check_off(&self.old_signer, &keys, now).await?;
-        super::silence::warn_of_rivals(node, &keys).await?;
+        warn_of_rivals(node, &keys).await?;
         for step in steps {
             step.description.iter().for_each(|line| output::note(line));
             if let OperatorCommand::Enroll(wanted) = &step.command

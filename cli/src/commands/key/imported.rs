@@ -1,7 +1,6 @@
 //! `--watermarks`: high watermarks of another signer, from its files or entered by hand.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::SystemTime;
@@ -13,8 +12,8 @@ use rules::command::ImportedWatermark;
 use rules::state::Chains;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
-use super::super::output;
 use super::signer_files::{self, SignerFile};
+use crate::local::output;
 use crate::migrate::{self, Content, ForeignWatermark, Gathered};
 
 /// The age from which on the file of a baker is probably the wrong one.

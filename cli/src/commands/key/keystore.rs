@@ -3,13 +3,12 @@
 use std::path::PathBuf;
 
 use hsm::KeyName;
-use node::admin::AdminClient;
 use node::config::{Config, KeystoreConfig, TokenSource};
 use node::exit::{Exit, ExitError};
 use serde::Serialize;
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
-use super::super::{output, runtime};
+use crate::local::{AdminClient, output, runtime};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct KeystoreArg {

@@ -7,10 +7,10 @@ use node::exit::ExitError;
 use node::keys::share::Holding;
 use tezos::Round;
 
-use super::super::{output, with_node};
 use super::shares::EXPERIMENTAL;
 use super::silence::warn_of_rivals;
 use crate::keys_file::describe;
+use crate::local::{output, with_node};
 
 /// Prints all keys.
 pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
-use super::super::output;
+use crate::local::output;
 
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]

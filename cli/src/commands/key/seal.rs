@@ -10,12 +10,12 @@ use node::keys::sealed::{self, Sealed};
 use node::keys::share_file::{self, Locked};
 use tezos::SecretKey;
 
-use super::super::output;
 use super::keystore::{KeystoreArg, StoredKey};
 use super::secret::check_exists;
 use super::secret_input::{Input, SecretInput};
 use super::share_import;
 use super::token::with_token;
+use crate::local::output;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Seal {

@@ -12,8 +12,9 @@ use node::peers::invitation::Code;
 use tezos::{DecryptError, EncryptedSecretKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
-use super::super::{Exit, ExitError, output};
+use super::super::{Exit, ExitError};
 use super::secret_text::{self, Secret};
+use crate::local::output;
 
 /// Where to read a secret key, and its password.
 #[derive(Debug, Default, clap::Args)]

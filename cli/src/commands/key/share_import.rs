@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use hsm::KeyName;
-use node::admin::AdminClient;
 use node::config::{Config, KeystoreConfig};
 use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
@@ -12,9 +11,9 @@ use node::keys::{NO_BAKERS, sealed};
 use rules::state::{KeyRole, Policy};
 use tezos::{Curve, PublicKeyHash, SecretKey};
 
-use super::super::{output, runtime};
 use super::keystore::StoredKey;
 use super::shares::EXPERIMENTAL;
+use crate::local::{AdminClient, output, runtime};
 
 /// Checks that this node may have a share in `dir`. Call it before the password is asked for.
 pub(super) fn check(config: &Config, dir: &Path, share: &ShareFile) -> Result<(), ExitError> {

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use node::admin::{AdminClient, KeyPolicyReport};
+use node::admin::KeyPolicyReport;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
-use super::enroll::{MARGIN, first_level};
-use crate::commands::output;
+use crate::local::{AdminClient, output};
 
 /// What is known for the silent levels.
 #[derive(Debug)]
@@ -138,4 +137,16 @@ impl Silence {
             Chains::Any { first_level } => Some(first_level),
         }
     }
+}
+
+/// The old signer may have signed the next two levels, and the head may be 90 seconds old, which is 15
+/// levels on Mainnet. Twice that costs three minutes.
+pub(in crate::commands) const MARGIN: u32 = 30;
+
+/// Returns a level that the old signer cannot have signed.
+pub(super) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), ExitError> {
+    let (chain, head) = node.head().await?;
+    let first = head.get().checked_add(MARGIN).and_then(Level::new);
+    let first_level = first.ok_or_else(|| ExitError::failed(format!("no level is {MARGIN} above {head}")))?;
+    Ok((chain, first_level))
 }

@@ -14,9 +14,9 @@ use raft_store::disk;
 use serde::Serialize;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature};
 
-use super::super::output;
 use super::secret_input::SecretInput;
 use super::shares::EXPERIMENTAL;
+use crate::local::output;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Split {

@@ -13,8 +13,8 @@ use node::keys::token;
 use raft_store::data_dir::DataDir;
 use tezos::{PublicKey, PublicKeyHash};
 
-use super::super::{output, runtime};
 use super::keystore::StoredKey;
+use crate::local::{output, runtime};
 
 /// The name of a key in an HSM.
 #[derive(Clone, Debug, Default, clap::Args)]

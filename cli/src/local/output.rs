@@ -10,12 +10,12 @@ use tezos::typed::trim;
 use zeroize::Zeroizing;
 
 /// Prints a result to standard output. A closed pipe is not an error.
-pub(super) fn line(text: &str) {
+pub(crate) fn line(text: &str) {
     writeln!(io::stdout(), "{text}").ok();
 }
 
 /// Prints a note or an error to standard error, so that scripts can read the result alone.
-pub(super) fn note(text: &str) {
+pub(crate) fn note(text: &str) {
     writeln!(io::stderr(), "{}", without_secrets(text)).ok();
 }
 
@@ -23,7 +23,7 @@ pub(super) fn note(text: &str) {
 ///
 /// # Errors
 /// Returns an error if the value has no JSON form.
-pub(super) fn json(value: &impl Serialize) -> Result<(), ExitError> {
+pub(crate) fn json(value: &impl Serialize) -> Result<(), ExitError> {
     let text =
         serde_json::to_string(value).map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
     line(&text);
@@ -34,7 +34,7 @@ pub(super) fn json(value: &impl Serialize) -> Result<(), ExitError> {
 ///
 /// # Errors
 /// Returns an error if there is no terminal, or the reply is neither `yes` nor `y`.
-pub(super) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
+pub(crate) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
     if yes {
         return Ok(());
     }
@@ -53,7 +53,7 @@ pub(super) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
 ///
 /// # Errors
 /// Returns the errors of [`confirm`].
-pub(super) fn confirm_despite(warnings: &[String], question: &str, yes: bool) -> Result<(), ExitError> {
+pub(crate) fn confirm_despite(warnings: &[String], question: &str, yes: bool) -> Result<(), ExitError> {
     for warning in warnings {
         note(&format!("WARNING: {warning}"));
     }
@@ -67,7 +67,7 @@ pub(super) fn confirm_despite(warnings: &[String], question: &str, yes: bool) ->
 ///
 /// # Errors
 /// Returns an error if it cannot be read.
-pub(super) fn ask(question: &str) -> Result<String, ExitError> {
+pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
     write!(io::stderr(), "{question}").ok();
     let mut answer = String::new();
     let bytes = io::stdin()
@@ -83,7 +83,7 @@ pub(super) fn ask(question: &str) -> Result<String, ExitError> {
 ///
 /// # Errors
 /// Returns an error if there is no terminal, or the password is empty or too long.
-pub(super) fn password(question: &str) -> Result<Password, ExitError> {
+pub(crate) fn password(question: &str) -> Result<Password, ExitError> {
     let typed = rpassword::prompt_password(question).map_err(|error| {
         let what = format!("cannot ask for a password ({error}); use `--password-file`");
         ExitError::new(Exit::Password, what)

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use node::admin::{AdminClient, Status};
-use node::config::Config;
+use node::admin::Status;
+use node::config::{CONFIG, Config};
 use node::exit::{Exit, ExitError};
 use node::run::harden;
 use raft_store::data_dir::DataDir;
@@ -20,25 +20,26 @@ use rustix::process::{Signal, geteuid, kill_process};
 use tokio::time::{Instant, sleep};
 
 use super::output::note;
-use super::{CONFIG, runtime, user};
+use super::{runtime, user};
+use crate::local::AdminClient;
 
 /// The pause between two looks at the node.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a node may take to reach the others.
 const SETTLING: Duration = Duration::from_secs(15);
 
 /// A node that is damaged, was removed or lost its data ends with one of these.
-pub(super) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
+pub(crate) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
 
 /// A machine, by the configuration file of its node. That need not exist yet.
-pub(super) struct Machine {
-    pub(super) file: PathBuf,
+pub(crate) struct Machine {
+    pub(crate) file: PathBuf,
 }
 
 impl Machine {
     /// Runs a command that may start a service, and may have a secret in memory.
-    pub(super) fn with(file: &Path, work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>) -> Result<(), ExitError> {
+    pub(crate) fn with(file: &Path, work: impl AsyncFnOnce(&Self) -> Result<(), ExitError>) -> Result<(), ExitError> {
         let machine = Self { file: std::path::absolute(file).map_err(ExitError::io)? };
         let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
         let data_dir = machine.config().map(|config| fs::read_dir(config.data_dir));
@@ -51,33 +52,33 @@ impl Machine {
     }
 
     /// Returns whether the node has the directories of the package. Otherwise, all its files are beside its configuration.
-    pub(super) fn is_installed(&self) -> bool {
+    pub(crate) fn is_installed(&self) -> bool {
         self.file == Path::new(CONFIG)
     }
 
-    pub(super) fn is_service(&self) -> bool {
+    pub(crate) fn is_service(&self) -> bool {
         self.is_installed() && systemctl("show --value -p LoadState quorate").is_ok_and(|state| state == "loaded")
     }
 
-    pub(super) fn beside(&self, name: &str) -> PathBuf {
+    pub(crate) fn beside(&self, name: &str) -> PathBuf {
         self.file.with_file_name(name)
     }
 
-    pub(super) fn config(&self) -> Result<Config, ExitError> {
+    pub(crate) fn config(&self) -> Result<Config, ExitError> {
         Config::load(&self.file)
     }
 
-    pub(super) fn has_node(&self) -> bool {
+    pub(crate) fn has_node(&self) -> bool {
         self.config().is_ok_and(|config| DataDir::owner(&config.data_dir).is_some())
     }
 
-    pub(super) fn node(&self) -> Result<AdminClient, ExitError> {
+    pub(crate) fn node(&self) -> Result<AdminClient, ExitError> {
         let config = self.config()?;
         AdminClient::new(&config.admin_socket(), config.times.operator_deadline)
     }
 
     /// Returns the status, once the node has had time to reach the others.
-    pub(super) async fn status(&self) -> Result<Status, ExitError> {
+    pub(crate) async fn status(&self) -> Result<Status, ExitError> {
         self.status_when(SETTLING, |status| !status.settling).await?;
         // One late hello is no dead node.
         let all_answer = |status: &Status| status.nodes.iter().all(|node| node.role != "unknown");
@@ -85,7 +86,7 @@ impl Machine {
     }
 
     /// Returns the first status that is good, or the last one within a time.
-    pub(super) async fn status_when(
+    pub(crate) async fn status_when(
         &self,
         within: Duration,
         is_good: impl Fn(&Status) -> bool,
@@ -101,14 +102,14 @@ impl Machine {
     }
 
     /// Returns a command of this program. Only such a process becomes the user of the node.
-    pub(super) fn quorate(&self, words: &str) -> Command {
+    pub(crate) fn quorate(&self, words: &str) -> Command {
         let mut command = Command::new(std::env::current_exe().unwrap_or_else(|_| "quorate".into()));
         command.arg("--config").arg(&self.file).args(words.split_whitespace());
         command
     }
 
     /// Creates and starts a node that waits for these members. An earlier node is put aside, and its directory returned.
-    pub(super) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>, ExitError> {
+    pub(crate) async fn create(&self, members: &[Member]) -> Result<Option<PathBuf>, ExitError> {
         self.stop().await?;
         let old = disk::free_path(&self.config()?.data_dir.join("old-node-"));
         let join = members.iter().map(|member| format!("--join={}#{}", member.address, member.fingerprint));
@@ -119,7 +120,7 @@ impl Machine {
 
     /// Makes the node a cluster of one, unless it is in a cluster. It then takes the requests of a baker, so this comes
     /// after the last check.
-    pub(super) async fn found_cluster(&self) -> Result<(), ExitError> {
+    pub(crate) async fn found_cluster(&self) -> Result<(), ExitError> {
         let status = self.node()?.status().await?;
         if status.me.is_none() {
             run(self.quorate("cluster bootstrap --single").arg(status.member))?;
@@ -128,7 +129,7 @@ impl Machine {
     }
 
     /// Starts the node, unless it runs. The error is the one that it ended with.
-    pub(super) async fn start(&self) -> Result<(), ExitError> {
+    pub(crate) async fn start(&self) -> Result<(), ExitError> {
         let node = self.node()?;
         if node.status().await.is_ok() {
             return Ok(());
@@ -161,7 +162,7 @@ impl Machine {
         Ok(())
     }
 
-    pub(super) async fn stop(&self) -> Result<(), ExitError> {
+    pub(crate) async fn stop(&self) -> Result<(), ExitError> {
         if self.is_service() {
             systemctl("stop quorate")?;
         }
@@ -178,7 +179,7 @@ impl Machine {
     }
 
     /// Returns the last words of a node that is off.
-    pub(super) fn why_off(&self) -> String {
+    pub(crate) fn why_off(&self) -> String {
         let log = match self.is_service() {
             true => run(Command::new("journalctl").args(["--identifier=quorate", "--output=cat", "--lines=10"])).ok(),
             false => fs::read_to_string(self.beside("node.log")).ok(),
@@ -196,7 +197,7 @@ impl Machine {
     }
 
     /// Backs up the policies and high watermarks. `quorate check` tells if that has failed.
-    pub(super) fn back_up(&self) {
+    pub(crate) fn back_up(&self) {
         let done = match self.is_service() {
             true => systemctl("start quorate-backup"),
             false => run(self.quorate("watermarks export --keep 30 --out").arg(self.beside("backups"))),
@@ -207,17 +208,17 @@ impl Machine {
     }
 }
 
-pub(super) fn systemctl(words: &str) -> Result<String, ExitError> {
+pub(crate) fn systemctl(words: &str) -> Result<String, ExitError> {
     run(Command::new("systemctl").args(words.split(' ')))
 }
 
 /// Runs a command, and returns its output or its error.
-pub(super) fn run(command: &mut Command) -> Result<String, ExitError> {
+pub(crate) fn run(command: &mut Command) -> Result<String, ExitError> {
     run_with(command, b"")
 }
 
 /// The same with a short input.
-pub(super) fn run_with(command: &mut Command, input: &[u8]) -> Result<String, ExitError> {
+pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Result<String, ExitError> {
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let output = child.and_then(|mut child| {
         // If it has ended already, its error says more.

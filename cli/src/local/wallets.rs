@@ -14,17 +14,17 @@ use zeroize::Zeroizing;
 
 /// A directory of octez.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Wallet(pub(super) PathBuf);
+pub(crate) struct Wallet(pub(crate) PathBuf);
 
 #[derive(Deserialize)]
-pub(super) struct Alias {
-    pub(super) name: String,
-    pub(super) value: PublicKeyHash,
+pub(crate) struct Alias {
+    pub(crate) name: String,
+    pub(crate) value: PublicKeyHash,
 }
 
 impl Wallet {
     /// Returns those in the home directories of all users.
-    pub(super) fn all() -> BTreeSet<Self> {
+    pub(crate) fn all() -> BTreeSet<Self> {
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
         let homes = users.lines().filter_map(|user| user.split(':').nth(5));
         let homes = homes.map(PathBuf::from).chain(env::home_dir());
@@ -33,7 +33,7 @@ impl Wallet {
         dirs.filter(|dir| dir.is_dir()).map(Self).collect()
     }
 
-    pub(super) fn text(&self, name: &str) -> Option<Zeroizing<String>> {
+    pub(crate) fn text(&self, name: &str) -> Option<Zeroizing<String>> {
         let path = Some(self.0.join(name)).filter(|path| path.is_file())?;
         input::file(&path, WRITTEN_BYTES_MAX).ok()
     }
@@ -43,20 +43,20 @@ impl Wallet {
     }
 
     /// Returns the address of its octez-node.
-    pub(super) fn endpoint(&self) -> Option<String> {
+    pub(crate) fn endpoint(&self) -> Option<String> {
         Some(self.json::<Value>("config").get("endpoint")?.as_str()?.to_owned())
     }
 
-    pub(super) fn aliases(&self) -> Vec<Alias> {
+    pub(crate) fn aliases(&self) -> Vec<Alias> {
         self.json("public_key_hashs")
     }
 
-    pub(super) fn name_of(&self, key: PublicKeyHash) -> Option<String> {
+    pub(crate) fn name_of(&self, key: PublicKeyHash) -> Option<String> {
         self.aliases().into_iter().find(|alias| alias.value == key).map(|alias| alias.name)
     }
 
     /// Returns the key that octez's package bakes with, or the one that is called `baker`, or the only one.
-    pub(super) fn baker(&self) -> Option<PublicKeyHash> {
+    pub(crate) fn baker(&self) -> Option<PublicKeyHash> {
         let defaults = input::file(Path::new("/etc/default/octez-baker"), WRITTEN_BYTES_MAX).unwrap_or_default();
         let name = defaults.lines().find_map(|line| line.strip_prefix("BAKER_KEY=")).map(trim);
         let (name, aliases) = (name.filter(|name| !name.is_empty()).unwrap_or("baker"), self.aliases());

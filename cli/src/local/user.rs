@@ -14,7 +14,7 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
 /// The data directory of the package. It belongs to the user of the service.
-pub(super) const PACKAGE_DIR: &str = "/var/lib/quorate";
+pub(crate) const PACKAGE_DIR: &str = "/var/lib/quorate";
 
 /// Makes this process the owner of the node, if root has started it.
 ///
@@ -23,7 +23,7 @@ pub(super) const PACKAGE_DIR: &str = "/var/lib/quorate";
 ///
 /// # Errors
 /// Returns an error if the node belongs to another user, and this process is not root.
-pub(super) fn become_owner(config: &Config) -> Result<(), ExitError> {
+pub(crate) fn become_owner(config: &Config) -> Result<(), ExitError> {
     become_owner_of(&config.data_dir)
 }
 
@@ -31,7 +31,7 @@ pub(super) fn become_owner(config: &Config) -> Result<(), ExitError> {
 ///
 /// # Errors
 /// Returns the same errors.
-pub(super) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
+pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
     let user = geteuid();
     if user.is_root() {
         // In a container, root can run a node in the directory of another user.
@@ -58,7 +58,7 @@ pub(super) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
 ///
 /// # Errors
 /// Returns an error if the directory cannot be created.
-pub(super) fn give_to_service(dir: &Path) -> Result<(), ExitError> {
+pub(crate) fn give_to_service(dir: &Path) -> Result<(), ExitError> {
     let Ok(Some(service)) = metadata(Path::new(PACKAGE_DIR)) else {
         return Ok(());
     };
@@ -93,7 +93,7 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
 }
 
 /// Returns the error for a command that only root can run.
-pub(super) fn needs_root() -> ExitError {
+pub(crate) fn needs_root() -> ExitError {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
     let words = words.join(" ".as_ref());
     ExitError::new(Exit::Config, format!("this needs root. Run: sudo quorate {}", words.display()))

@@ -14,13 +14,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tezos::{PublicKeyHash, Signature};
 
-use super::key_status::NodeKeyStatus;
-use super::types::{AddressRequest, BootstrapResponse, ErrorBody, KeyReports, ReloadResponse, Status};
-use super::watermarks::WatermarkExport;
-use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants};
-use crate::exit::ExitError;
-use crate::http_client;
-use crate::peers::invitation::Invitation;
+use node::admin::NodeKeyStatus;
+use node::admin::WatermarkExport;
+use node::admin::{AddressRequest, BootstrapResponse, ErrorBody, KeyReports, ReloadResponse, Status};
+use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
+use node::exit::ExitError;
+use node::http_client;
+use node::peers::invitation::Invitation;
 
 /// A client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.

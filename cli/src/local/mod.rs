@@ -1,0 +1,31 @@
+//! What the commands share: the node of this machine, its user, the wallets here, and the terminal.
+
+mod admin_client;
+pub(crate) mod machine;
+pub(crate) mod output;
+pub(crate) mod user;
+pub(crate) mod wallets;
+
+use std::path::Path;
+
+use node::config::Config;
+use node::exit::ExitError;
+
+pub use admin_client::AdminClient;
+
+/// Runs `work` with a client of the node's admin socket.
+pub(crate) fn with_node<T>(
+    file: &Path,
+    work: impl AsyncFnOnce(AdminClient) -> Result<T, ExitError>,
+) -> Result<T, ExitError> {
+    let config = Config::load(file)?;
+    let client = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
+    runtime()?.block_on(work(client))
+}
+
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, ExitError> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| ExitError::io(format!("cannot start the async runtime: {error}")))
+}
