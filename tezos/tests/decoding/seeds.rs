@@ -11,7 +11,7 @@ use tezos::message::SignableMessage;
 use crate::cases;
 use crate::written::any_message;
 
-/// `deploy/fuzz.sh` sets this to the directory for the seeds.
+/// `tests/scripts/fuzz.sh` sets this to the directory for the seeds.
 const DIRECTORY: &str = "QUORATE_FUZZ_SEEDS";
 
 #[test]

@@ -2,7 +2,7 @@
 # Fails if a folder in tests/released differs from the commit that added it. These files are what users of that version have, so no later
 # commit may fit them to its code. A new version adds a folder, in one commit.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
 	echo 'this clone lacks the commits that added tests/released; run: git fetch --unshallow' >&2
 	exit 1

@@ -2,7 +2,7 @@
 # Builds the container image, and runs compose.sh with podman. Needs root, but no image registry: all images are made from one Debian 13.
 # Grafana is not in Debian, so an idle container takes its place.
 set -euo pipefail
-cd "$(dirname "$0")"
+cd "$(dirname "$0")/../../deploy"
 
 if [ "${1:-}" != inside ]; then
 	dir=$(mktemp -d "$CACHE/containers.XXXXXX")
@@ -35,7 +35,7 @@ if [ "${1:-}" != inside ]; then
 		image docker.io/grafana/grafana:11.6.0 'CMD ["sleep", "infinity"]'
 	} >"$dir/build.log" 2>&1
 	# The containers get their own network and process ids, and end with this script.
-	unshare --net --pid --mount-proc --fork --kill-child ./test-compose.sh inside
+	unshare --net --pid --mount-proc --fork --kill-child ../tests/scripts/test-compose.sh inside
 	exit
 fi
 

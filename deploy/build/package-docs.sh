@@ -2,10 +2,10 @@
 # Writes the pages of the package to a directory, with the files that they link to. All are in one directory there, so their links have no
 # path. Fails if a link leads nowhere.
 #
-#   deploy/package-docs.sh DIRECTORY
+#   deploy/build/package-docs.sh DIRECTORY
 set -eu
 out=$1
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 rm -rf "$out"
 mkdir -p "$out"
 for file in ./*.md docs/*.md docs/*.svg docs/dev/*.md deploy/* chaos/lossyfs/README.md; do

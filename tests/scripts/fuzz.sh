@@ -3,7 +3,7 @@
 set -eu
 
 seconds=${1:-60}
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 
 if ! cargo fuzz --version >/dev/null 2>&1; then
 	echo "cargo-fuzz is missing; install it with \`cargo install --locked cargo-fuzz\`" >&2

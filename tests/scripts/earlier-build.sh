@@ -2,9 +2,9 @@
 # Builds `quorate` from earlier commits, for the tests of upgrades, and prints the paths of the programs. There is no file at the path of a
 # commit that git does not have, so these tests are skipped. Run `make build` first.
 #
-#   deploy/earlier-build.sh COMMIT...
+#   tests/scripts/earlier-build.sh COMMIT...
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 ROCKSDB_LIB_DIR=$(deploy/rocksdb.sh)
 export ROCKSDB_LIB_DIR
 build=$CARGO_TARGET_DIR/earlier

@@ -2,9 +2,9 @@
 # Installs Quorate with the commands of install.md or by-hand.md in the package, on three new Debian machines and one for the baker. The machines are containers
 # with their own systemd and network. Then upgrades them to a newer package, if there is one, as docs/operations.md says. Needs root.
 #
-#   deploy/test-install.sh setup|by-hand PACKAGE.deb [NEWER.deb]
+#   tests/scripts/test-install.sh setup|by-hand PACKAGE.deb [NEWER.deb]
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 way=$1
 package=$(realpath "$2")
 newer=${3:+$(realpath "$3")}

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs a node for ARM in an emulator, and lets it sign.
 #
-#   deploy/test-arm64.sh PROGRAM
+#   tests/scripts/test-arm64.sh PROGRAM
 set -eu
 # The file system must not be tmpfs, so not in /tmp.
 dir=$(mktemp -d "${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}/arm64.XXXXXX")

@@ -2,7 +2,7 @@
 # Makes cargo compile our crates again if it last compiled another copy of the sources. All copies share the compiled files, and cargo
 # compares only times. So an unpacked archive would get the programs of the other copy, and its tests would look for their data there.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 mkdir -p "$CARGO_TARGET_DIR"
 # Cargo writes this only into a directory that it creates. The fault tests find the directory by it.
 echo 'Signature: 8a477f597d28d172789f06886806bc55' >"$CARGO_TARGET_DIR/CACHEDIR.TAG"

@@ -2,9 +2,9 @@
 # The first build: compiles RocksDB and the Rust crates at the same time, and shows its progress in one line. Does nothing once
 # RocksDB is in the cache. Cargo shows any error again when it builds the rest.
 #
-#   deploy/first-build.sh --package quorate   which crates to compile; cargo's own options
+#   deploy/build/first-build.sh --package quorate   which crates to compile; cargo's own options
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 ROCKSDB_LIB_DIR=$(deploy/rocksdb.sh --path)
 export ROCKSDB_LIB_DIR
 [ ! -e "$ROCKSDB_LIB_DIR/librocksdb.a" ] || exit 0
