@@ -8,6 +8,3 @@ pub mod local;
 pub mod migrate;
 mod path_argument;
 pub mod recovery;
-#[cfg(test)]
-#[path = "../../tests/releases.rs"]
-mod releases;

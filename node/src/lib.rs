@@ -15,10 +15,6 @@ pub mod octez_node;
 pub mod ops;
 pub mod peers;
 pub mod problems;
-#[cfg(test)]
-#[expect(dead_code, reason = "the tests of the commands use the rest")]
-#[path = "../../tests/releases.rs"]
-mod releases;
 pub mod request;
 pub mod run;
 pub mod sign;

@@ -7,8 +7,9 @@ use lossyfs::{Options, Survival, When};
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
 
-use crate::archive::{releases, state, unpack};
+use crate::archive::state;
 use crate::{Machine, Running, TURN, look};
+use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
 async fn an_interrupted_init_is_refused_or_completed_r9() {

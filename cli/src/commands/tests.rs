@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
-use crate::releases::releases;
 use clap::CommandFactory as _;
+use test_kit::releases::releases;
 
 use super::*;
 

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
 
-use crate::archive::{releases, state, unpack};
+use crate::archive::state;
 use crate::{TURN, start_with_fault, strace_works};
+use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
 async fn an_interrupted_init_is_refused_and_then_completed_r9() {

@@ -1,6 +1,5 @@
 //! Tests what operators may change, and what their commands guarantee.
 
-#[path = "operators/imports.rs"]
 mod imports;
 
 use rules::command::{

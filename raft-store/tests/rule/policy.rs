@@ -1,6 +1,5 @@
 //! Tests the policy of a key, which is checked in the order of octez-signer.
 
-#[path = "authorized_keys.rs"]
 mod authorized_keys;
 
 use rules::command::{Advance, Enrollment, OperatorCommand, Refusal};

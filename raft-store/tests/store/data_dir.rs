@@ -16,8 +16,8 @@ use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::rollback_guard::{RollbackError, RollbackGuard};
 use rules::member::{Fingerprint, Member};
 
-use crate::copied::copy;
 use crate::entries::{append, id, vote};
+use test_kit::copy;
 
 struct TestDir {
     _keep: tempfile::TempDir,

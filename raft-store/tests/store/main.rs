@@ -12,7 +12,6 @@
 )]
 
 mod archive;
-mod copied;
 mod entries;
 
 mod audit;

@@ -13,7 +13,8 @@ use rules::state::NodeStatus;
 use tempfile::TempDir;
 use tezos::{Ballot, ChainId, Curve, Level};
 
-use crate::archive::{releases, state, unpack};
+use crate::archive::state;
+use test_kit::releases::{releases, unpack};
 
 /// The nodes were killed with -9 while four keys signed attestations for this chain.
 const CHAIN: ChainId = ChainId(*b"test");

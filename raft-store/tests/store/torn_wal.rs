@@ -15,8 +15,8 @@ use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::database::Log;
 use raft_store::rollback_guard::RollbackGuard;
 
-use crate::copied::copy;
 use crate::entries::{append, indexes, large_entry, vote};
+use test_kit::copy;
 
 const SECTOR: usize = 512;
 /// The size of one write to the log, before RocksDB starts another block.

@@ -14,8 +14,8 @@ use raft_store::codec;
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::rollback_guard::RollbackGuard;
 
-use crate::copied::copy;
 use crate::entries::{append, id, indexes, large_entry, meta, vote};
+use test_kit::copy;
 
 /// The number of places in each file that are damaged, if not 3.
 const PLACES: &str = "QUORATE_TEST_PLACES";

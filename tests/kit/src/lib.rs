@@ -1,10 +1,18 @@
 //! Helpers for the tests of all crates. With them, a test can say what this machine lacks: `make test`
 //! then names it as skipped, and in CI as failed.
 
-#![expect(clippy::exit, clippy::panic, clippy::print_stdout, reason = "this is a part of each test")]
+#![expect(
+    clippy::exit,
+    clippy::panic,
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    reason = "this is a part of each test"
+)]
+
+pub mod releases;
 
 use std::env;
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
@@ -81,5 +89,18 @@ pub fn place_for_nodes(wanted: &Path) -> &Path {
     match wanted.as_os_str().len() <= 50 {
         true => wanted,
         false => Path::new("/var/tmp"),
+    }
+}
+
+/// Copies all files of a directory into another, which is created if it is missing. Leaves out sockets.
+pub fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let (kind, target) = (entry.file_type().unwrap(), to.join(entry.file_name()));
+        if kind.is_dir() {
+            copy(&entry.path(), &target);
+        } else if kind.is_file() {
+            fs::copy(entry.path(), target).unwrap();
+        }
     }
 }

@@ -9,7 +9,7 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, KeyRole, SignatureMode};
-use tezos::{ChainId, Curve, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Round};
+use tezos::{Curve, Kind, LevelRound, OperationName, PublicKey, PublicKeyHash, Round};
 
 use super::super::args::{KeyRef, PolicyArgs};
 use super::apply::check_plan;

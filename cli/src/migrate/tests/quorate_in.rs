@@ -1,7 +1,7 @@
 //! Tests importing the backups that each released version has written.
 
-use crate::releases::{releases, unpack};
 use rules::state::Chains;
+use test_kit::releases::{releases, unpack};
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::*;
-use crate::releases::releases;
+use test_kit::releases::releases;
 
 const CURRENT: &str = "../deploy/node.toml";
 

@@ -1,16 +1,11 @@
 //! Opens what the released versions have stored.
 
-#[path = "../../../../tests/releases.rs"]
-mod releases;
-
 use std::path::Path;
 
 use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
 use raft_store::state_machine::StateMachine;
 use rules::state::State;
-
-pub(crate) use releases::{releases, unpack};
 
 /// Opens a data directory like a node, and returns its state.
 pub(crate) fn state(data_dir: &Path) -> State {

@@ -50,30 +50,30 @@ pub(crate) const REPORT: &str = "chaos-report";
 const REST: &[&str] = &[
     "chaos-",
     // Earlier builds
-    "promises::returning_nodes::an_old_node_of_an_earlier_version",
-    "promises::upgrade::",
+    "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version",
+    "e2e::compatibility::upgrade::",
     // Other tokens than SoftHSM
     "tokens::a_tpm_",
     "tokens::chip::",
     "tokens::kryoptic_",
     "tokens::nss_",
     // systemd
-    "promises::keys_page::",
-    "promises::late_start::",
-    "promises::moving_in::",
-    "promises::systemd::systemd_accepts",
+    "e2e::manual::keys_page::",
+    "e2e::deploy::late_start::",
+    "e2e::manual::moving_in::",
+    "e2e::deploy::systemd::systemd_accepts",
     // Prometheus
-    "promises::alerts::",
-    "promises::containers::",
-    "promises::outages::each_outage",
+    "e2e::status::alerts::",
+    "e2e::deploy::containers::",
+    "e2e::status::outages::each_outage",
     // Chromium
-    "promises::status_page::",
-    "promises::witness::a_finding_disables",
-    "promises::witness::today::every_node_shows",
+    "e2e::status::page::",
+    "e2e::status::witness::a_finding_disables",
+    "e2e::status::witness::today::every_node_shows",
     // nginx, dnsmasq and Network UPS Tools
-    "promises::load_balancers::haproxy_finds_nodes",
-    "promises::load_balancers::nginx_",
-    "promises::power::",
+    "e2e::deploy::load_balancers::haproxy_finds_nodes",
+    "e2e::deploy::load_balancers::nginx_",
+    "e2e::cluster::power::",
 ];
 
 /// The exceptions: the fault tests of `make test`.
@@ -95,12 +95,12 @@ const LONG: &[&str] = &[
     "chaos-run::planned",
     "chaos-run::power cut of",
     "kill_store::interrupted::",
-    "promises::earlier_data::",
-    "promises::hsm_outages::every_key",
-    "promises::replace_nodes::a_replacement_survives",
-    "promises::setup::later::the_last_machine",
-    "promises::upgrade::",
-    "promises::witness::runs::",
+    "e2e::compatibility::earlier_data::",
+    "e2e::keys::hsm_outages::every_key",
+    "e2e::cluster::replace_nodes::a_replacement_survives",
+    "e2e::cluster::setup::later::the_last_machine",
+    "e2e::compatibility::upgrade::",
+    "e2e::status::witness::runs::",
     "softhsm::pin::a_pin_with_unclear_errors",
 ];
 

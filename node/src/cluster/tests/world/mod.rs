@@ -26,7 +26,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 pub(super) use self::resources::count_a_boot;
-use self::resources::{copy_folder, free, listen, reserve_port, start_on};
+use self::resources::{free, listen, reserve_port, start_on};
 use crate::cluster::{Cluster, MemberSpec, Setup, View};
 use crate::config::{Snapshots, Times};
 use crate::exit::ExitError;
@@ -263,7 +263,7 @@ impl World {
     /// Copies the data directory of a node that is not running.
     pub(super) fn copy(&self, id: u64, name: &str) -> PathBuf {
         let to = self.root.path().join(name);
-        copy_folder(&self.directory(id), &to);
+        test_kit::copy(&self.directory(id), &to);
         to
     }
 

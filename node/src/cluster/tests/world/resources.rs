@@ -55,16 +55,3 @@ pub(super) async fn free(directory: &Path) {
 pub(in crate::cluster::tests) fn count_a_boot(directory: &Path) -> Result<(), DataDirError> {
     DataDir::open(directory, None).map(drop)
 }
-
-pub(super) fn copy_folder(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_folder(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).unwrap();
-        }
-    }
-}

@@ -1,0 +1,325 @@
+//! Cuts the power while the store of a node writes to a `lossyfs` disk in strict mode. The store
+//! must not lose anything that it acknowledged (R5, R6, R8, R9). It runs in a second process of
+//! this test program, in [`child`].
+#![allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::print_stdout,
+    clippy::print_stderr,
+    clippy::exit,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "a test fails by panicking, and its child prints what it acknowledges"
+)]
+
+#[path = "../../../raft-store/tests/store/archive/mod.rs"]
+mod archive;
+mod interrupted;
+
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+use std::{env, thread};
+
+use lossyfs::{Control, Mount, Options, Order, Survival, When};
+use openraft::RaftLogReader as _;
+use openraft::entry::RaftEntry as _;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use raft_store::audit::Auditor;
+use raft_store::data_dir::{DataDir, DataDirError};
+use raft_store::types::{Entry, EntryPayload, LogId, SnapshotMeta, Vote};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use rules::command::{Action, OperatorCommand as StoredCommand, Proposal};
+use tempfile::TempDir;
+use tokio::sync::Mutex;
+
+const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
+/// What the child does: `create` or `open` a data directory, or `use` its store.
+const JOB: &str = "QUORATE_TEST_JOB";
+/// How many disks to test; the default is 5.
+const SEEDS: &str = "QUORATE_TEST_SEEDS";
+
+/// Runs one test at a time. Otherwise, a process that another test starts could inherit an open
+/// directory and keep its lock.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+/// Longer than any of these runs takes on a busy machine.
+const LIMIT: Duration = Duration::from_secs(120);
+
+fn id(term: u64, index: u64) -> LogId {
+    LogId { leader_id: term.into(), index }
+}
+
+/// Creates an entry whose content depends on its index.
+fn entry(term: u64, index: u64) -> Entry {
+    let act = Action::Command(StoredCommand::Format { format: 1 });
+    let proposal = Proposal { at_s: index, action: act };
+    Entry::new(id(term, index), EntryPayload::Normal(proposal))
+}
+
+/// Runs a store until the power is cut. Does nothing unless another test has started it. Takes snapshots
+/// and purges like a node, and prints each acknowledged vote and entry.
+#[tokio::test]
+async fn child() {
+    let Ok(directory) = env::var(DIRECTORY) else {
+        return;
+    };
+    let directory = Path::new(&directory);
+    let job = env::var(JOB).unwrap();
+    if job == "create" {
+        DataDir::create(directory).unwrap_or_else(ended);
+        println!("created");
+        return;
+    }
+    let opened = DataDir::open(directory, None).unwrap_or_else(ended);
+    if job == "open" {
+        return;
+    }
+    let mut log = opened.open_store(&Auditor::default()).unwrap_or_else(ended);
+    println!("opened"); // ends the line that the test harness began
+    let last = log.get_log_state().await.unwrap().last_log_id;
+    let start = last.map_or(0, |last| last.index + 1);
+    let before = log.read_vote().await.unwrap();
+    let term = before.map_or(1, |vote| vote.leader_id.term + 1);
+    log.save_vote(&Vote::new_committed(term, 1)).await.unwrap();
+    println!("vote {term}");
+    for index in start.. {
+        log.blocking_append([entry(term, index)]).await.unwrap();
+        println!("entry {index}");
+        log.save_committed(Some(id(term, index))).await.unwrap();
+        if index % 50 == 49 && index > start + 20 {
+            let meta = SnapshotMeta { last_log_id: Some(id(term, index)), ..SnapshotMeta::default() };
+            log.publish_snapshot(&meta, b"state").unwrap();
+            log.purge(id(term, index - 20)).await.unwrap();
+        }
+    }
+}
+
+/// Exits like a node that cannot use its data directory.
+fn ended<T>(error: DataDirError) -> T {
+    eprintln!("{error}");
+    std::process::exit(error.exit_code().into())
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Acknowledged {
+    vote: u64,
+    entry: Option<u64>,
+    created: bool,
+}
+
+/// A child process, and a thread that reads what it acknowledges.
+struct Running {
+    child: Child,
+    heard: thread::JoinHandle<Acknowledged>,
+}
+
+impl Running {
+    fn start(directory: &Path, job: &str) -> Self {
+        let mut command = Command::new(env::current_exe().unwrap());
+        command
+            .args(["--exact", "child", "--nocapture", "--test-threads=1"])
+            .env(DIRECTORY, directory)
+            .env(JOB, job)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
+        let mut child = command.spawn().unwrap();
+        let stdout = child.stdout.take().unwrap();
+        let heard = thread::spawn(move || {
+            let mut heard = Acknowledged::default();
+            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+                match line.split_once(' ') {
+                    Some(("vote", term)) => heard.vote = term.parse().unwrap(),
+                    Some(("entry", index)) => heard.entry = Some(index.parse().unwrap()),
+                    _ if line.ends_with("created") => heard.created = true,
+                    _ => {}
+                }
+            }
+            heard
+        });
+        Self { child, heard }
+    }
+
+    /// Waits until it exits.
+    fn wait(mut self) -> (ExitStatus, Acknowledged) {
+        let status = self.child.wait().unwrap();
+        (status, self.heard.join().unwrap())
+    }
+
+    /// Kills it.
+    fn kill(mut self) -> Acknowledged {
+        // It may have exited already, because all its requests fail.
+        let _ended = self.child.kill();
+        self.wait().1
+    }
+}
+
+/// A disk for the data directory of a store.
+struct Machine {
+    control: Control,
+    _mount: Mount,
+    directory: TempDir,
+}
+
+impl Machine {
+    fn start(options: Options) -> Option<Self> {
+        if let Err(error) = lossyfs::available() {
+            test_kit::skip(&error.to_string());
+            return None;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let mount = Mount::start(directory.path(), options).unwrap();
+        Some(Self { control: mount.control(), _mount: mount, directory })
+    }
+
+    fn path(&self) -> PathBuf {
+        self.directory.path().join("data")
+    }
+}
+
+/// What a restarted node finds on the disk.
+#[derive(Debug)]
+struct Found {
+    vote: u64,
+    last: Option<u64>,
+    /// Whether the store has cut off an unreadable end of the log.
+    torn: bool,
+}
+
+/// Opens the data directory like a restarted node. Checks the content of all entries.
+async fn look(path: &Path) -> Result<Found, DataDirError> {
+    let directory = DataDir::open(path, None)?;
+    let mut log = directory.open_store(&Auditor::default())?;
+    let vote = log.read_vote().await.unwrap();
+    let last = log.get_log_state().await.unwrap().last_log_id;
+    for found in log.try_get_log_entries(0..).await.unwrap() {
+        let term = found.log_id.leader_id.term;
+        assert_eq!(found.payload, entry(term, found.log_id.index).payload);
+    }
+    Ok(Found {
+        vote: vote.map_or(0, |vote| vote.leader_id.term),
+        last: last.map(|last| last.index),
+        torn: log.torn().is_some(),
+    })
+}
+
+/// Runs the store until a power cut at a random fsync or operation. Returns what it acknowledged.
+fn run_until_cut(machine: &Machine, random: &mut ChaCha8Rng, survivals: &[Survival]) -> (Acknowledged, Survival) {
+    match random.random_range(0..3) {
+        0 => machine.control.cut_at_fsync(random.random_range(1..150), When::Before),
+        1 => machine.control.cut_at_fsync(random.random_range(1..150), When::After),
+        _ => machine.control.cut_at_op(random.random_range(1..600)),
+    }
+    let running = Running::start(&machine.path(), "use");
+    machine.control.wait_cut(LIMIT).unwrap();
+    let heard = running.kill();
+    let survival = survivals[random.random_range(0..survivals.len())];
+    machine.control.reboot(survival, random.random());
+    (heard, survival)
+}
+
+/// Returns whether the manifest of RocksDB is missing. RocksDB writes its name to `CURRENT` before
+/// it fsyncs the directory. Without a journal, a power cut may lose only the manifest, and the node
+/// refuses to start.
+fn is_nameless(error: &DataDirError) -> bool {
+    let words = error.to_string();
+    error.exit_code() == 65 && words.contains("db/MANIFEST-") && words.contains("No such file or directory")
+}
+
+/// Cuts the power repeatedly. After each cut, the node must have all that it acknowledged.
+async fn restarts(options: Options, survivals: &[Survival]) {
+    let _turn = TURN.lock().await;
+    let (mut entries, mut dropped, mut torn, mut nameless) = (0, 0, 0, 0);
+    let seeds = env::var(SEEDS).map_or(5, |seeds| seeds.parse().unwrap());
+    for seed in 0..seeds {
+        let Some(machine) = Machine::start(options) else {
+            return;
+        };
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        DataDir::create(&machine.path()).unwrap();
+        // All rounds use the same disk, so that the power is also cut during recovery.
+        let mut owed = Acknowledged::default();
+        for round in 0..8 {
+            let (heard, survival) = run_until_cut(&machine, &mut random, survivals);
+            owed.vote = owed.vote.max(heard.vote);
+            owed.entry = owed.entry.max(heard.entry);
+            let found = look(&machine.path()).await;
+            let found = match found {
+                Ok(found) => found,
+                Err(error) if options.order == Order::Strict && is_nameless(&error) => {
+                    assert_eq!(survival, Survival::Random, "{error}");
+                    nameless += 1;
+                    break;
+                }
+                Err(error) => panic!("seed {seed} round {round} {survival}: {error}, {owed:?}"),
+            };
+            torn += u64::from(found.torn);
+            assert!(
+                found.vote >= owed.vote && found.last >= owed.entry,
+                "seed {seed} round {round} {survival}: {found:?}, {owed:?}"
+            );
+            owed.entry = found.last;
+        }
+        entries += owed.entry.unwrap_or(0);
+        dropped += machine.control.stats().dropped_ops;
+    }
+    println!(
+        "{entries} entries over at most {} power cuts, none lost; {dropped} changes dropped; {torn} \
+         logs with an end that could not be read; {nameless} databases without a manifest",
+        seeds * 8
+    );
+    assert!(entries > 200, "{entries} entries are too few to prove anything");
+    assert!(dropped > 40, "the cuts dropped only {dropped} changes");
+}
+
+#[tokio::test]
+async fn power_cuts_lose_nothing_acknowledged_r5() {
+    restarts(Options::strict(), &Survival::ALL).await;
+}
+
+/// The disk may lose an unsynced sector of the log but keep a later one. RocksDB alone cannot
+/// distinguish that from a damaged record that was synced.
+#[tokio::test]
+async fn a_node_starts_after_a_cut_that_kept_random_writes_r8() {
+    restarts(Options::default(), &[Survival::Random]).await;
+}
+
+#[tokio::test]
+async fn a_failed_fsync_ends_the_process_and_loses_nothing_r6() {
+    let _turn = TURN.lock().await;
+    for number in [1, 2, 3, 5, 8, 13, 40, 41] {
+        let Some(machine) = Machine::start(Options::strict()) else {
+            return;
+        };
+        DataDir::create(&machine.path()).unwrap();
+        machine.control.eio_at_fsync(number);
+        let (status, heard) = Running::start(&machine.path(), "use").wait();
+        assert_eq!(machine.control.stats().eios, 1, "fsync {number} failed");
+        assert_eq!(status.code(), Some(74), "fsync {number}: {heard:?}");
+        machine.control.reboot(Survival::Keep, 0);
+        let found = look(&machine.path()).await.unwrap();
+        assert!(found.vote >= heard.vote && found.last >= heard.entry, "fsync {number}: {found:?}, {heard:?}");
+    }
+}
+
+/// Proves that these tests would notice a lost entry.
+#[tokio::test]
+async fn this_test_notices_a_disk_that_lies() {
+    let _turn = TURN.lock().await;
+    let Some(machine) = Machine::start(Options::strict()) else {
+        return;
+    };
+    DataDir::create(&machine.path()).unwrap();
+    machine.control.lie(true);
+    machine.control.cut_at_fsync(60, When::After);
+    let running = Running::start(&machine.path(), "use");
+    machine.control.wait_cut(LIMIT).unwrap();
+    let heard = running.kill();
+    assert!(machine.control.stats().lies > 50);
+    assert!(heard.entry > Some(10), "{heard:?}");
+    machine.control.reboot(Survival::Drop, 0);
+    let found = look(&machine.path()).await.unwrap();
+    assert_eq!((found.vote, found.last), (0, None), "{heard:?}");
+}

@@ -1,0 +1,272 @@
+//! Tests that a killed process loses nothing that it acknowledged, and that a failed fsync ends it
+//! (R5, R6, R40). The process is this test program, started again as [`child`].
+#![allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::print_stdout,
+    clippy::print_stderr,
+    clippy::exit,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking, and writes what a test must damage"
+)]
+
+#[path = "../store/archive/mod.rs"]
+mod archive;
+#[path = "../store/entries/mod.rs"]
+mod entries;
+mod interrupted;
+
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::{env, fs};
+
+use entries::{id, large_entry, meta, vote};
+use openraft::RaftLogReader as _;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use raft_store::audit::Auditor;
+use raft_store::data_dir::DataDir;
+use tokio::sync::Mutex;
+
+const DATA_DIR: &str = "QUORATE_TEST_DATA_DIR";
+/// What the child does: `create` or `open` a data directory, or `use` its store.
+const JOB: &str = "QUORATE_TEST_JOB";
+
+/// Only one test runs at a time. A process that another test starts would otherwise inherit the
+/// lock of a data directory that is open here.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+/// The process that the tests below start and kill. It prints each entry after it was acknowledged,
+/// and does nothing in a normal test run.
+#[tokio::test]
+async fn child() {
+    let Ok(dir) = env::var(DATA_DIR) else { return };
+    match env::var(JOB).unwrap().as_str() {
+        "create" => {
+            DataDir::create(Path::new(&dir)).unwrap();
+            return;
+        }
+        "open" => {
+            DataDir::open(Path::new(&dir), None).unwrap();
+            return;
+        }
+        _ => {}
+    }
+    let opened = DataDir::open(Path::new(&dir), None).and_then(|it| Ok((it.open_store(&Auditor::default())?, it)));
+    let (mut log, _folder) = opened.unwrap_or_else(|error| {
+        eprintln!("fsync at open: {error}");
+        std::process::exit(error.exit_code().into())
+    });
+    println!("opened");
+    let last = log.get_log_state().await.unwrap().last_log_id;
+    let start = last.map_or(0, |last| last.index + 1);
+    let term = log.read_vote().await.unwrap().map_or(1, |vote| vote.leader_id.term + 1);
+    log.save_vote(&vote(term, 1)).await.unwrap();
+    println!("vote {term}");
+    for index in start.. {
+        // So large that RocksDB starts a new write-ahead log every few dozen entries.
+        let entry = large_entry(term, index, 64 << 10);
+        log.blocking_append([entry]).await.unwrap();
+        println!("entry {index}");
+        log.save_committed(Some(id(term, index))).await.unwrap();
+        if index % 50 == 49 && index > start + 20 {
+            log.publish_snapshot(&meta(term, index), b"state").unwrap();
+            log.purge(id(term, index - 20)).await.unwrap();
+        }
+    }
+}
+
+/// Returns the command that starts this program as a child, under a tracer if one is given.
+fn start(dir: &Path, tracer: &[&str], job: &str) -> Child {
+    let program = env::current_exe().unwrap();
+    let mut command = match tracer {
+        [] => Command::new(program),
+        [tracer, arguments @ ..] => {
+            let mut command = Command::new(tracer);
+            command.args(arguments).arg(program);
+            command
+        }
+    };
+    command.args(["--exact", "child", "--nocapture", "--test-threads=1"]);
+    command.env(DATA_DIR, dir).env(JOB, job).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.spawn().unwrap()
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Acknowledged {
+    vote: u64,
+    entry: Option<u64>,
+    lines: usize,
+}
+
+/// Starts this program as a child, in which strace makes a system call fail.
+fn start_with_fault(dir: &Path, call: &str, fault: &str, job: &str) -> Child {
+    let trace = format!("trace={call}");
+    let inject = format!("inject={call}:{fault}");
+    let tracer = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", &trace, "-e", &inject];
+    start(dir, &tracer, job)
+}
+
+/// Reads acknowledgements until there are `enough`, or the child has ended.
+fn listen(child: &mut Child, enough: usize) -> Acknowledged {
+    let mut heard = Acknowledged::default();
+    let stdout = child.stdout.as_mut().unwrap();
+    for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+        match line.split_once(' ') {
+            Some(("vote", term)) => heard.vote = term.parse().unwrap(),
+            Some(("entry", index)) => heard.entry = Some(index.parse().unwrap()),
+            _ => continue,
+        }
+        heard.lines += 1;
+        if heard.lines >= enough {
+            break;
+        }
+    }
+    heard
+}
+
+/// Opens the data directory after its process has ended, and checks that every acknowledged entry
+/// is there.
+async fn verify(path: &Path, heard: Acknowledged) {
+    let dir = DataDir::open(path, None).unwrap();
+    let mut log = dir.open_store(&Auditor::default()).unwrap();
+    let vote = log.read_vote().await.unwrap();
+    assert!(vote.map_or(0, |vote| vote.leader_id.term) >= heard.vote, "{vote:?}, {heard:?}");
+    let last = log.get_log_state().await.unwrap().last_log_id;
+    assert!(last.map(|last| last.index) >= heard.entry, "{last:?}, {heard:?}");
+    entries::indexes(&mut log).await;
+}
+
+#[tokio::test]
+async fn kill_9_at_any_moment_loses_nothing_acknowledged_r5() {
+    let _turn = TURN.lock().await;
+    let keep = tempfile::tempdir().unwrap();
+    let path = keep.path().join("data");
+    DataDir::create(&path).unwrap();
+    let (mut acknowledged, mut most_logs) = (0, 0);
+    for round in 0..15 {
+        let mut child = start(&path, &[], "use");
+        // Each round has a different number of acknowledgements, and some end during a purge.
+        let heard = listen(&mut child, 1 + round * 37 % 211);
+        child.kill().unwrap();
+        let status = child.wait().unwrap();
+        assert_eq!(status.signal(), Some(9), "{heard:?}");
+        let names = fs::read_dir(path.join("db")).unwrap();
+        let logs = names.filter(|name| name.as_ref().unwrap().path().extension() == Some("log".as_ref()));
+        most_logs = most_logs.max(logs.count());
+        verify(&path, heard).await;
+        acknowledged += heard.lines;
+    }
+    assert!(most_logs > 1, "no kill met several write-ahead logs");
+    println!("{acknowledged} acknowledgements over 15 kills, none lost, with up to {most_logs} logs");
+}
+
+#[tokio::test]
+async fn a_second_process_is_refused_until_the_first_is_killed_r40() {
+    let _turn = TURN.lock().await;
+    let keep = tempfile::tempdir().unwrap();
+    let path = keep.path().join("data");
+    DataDir::create(&path).unwrap();
+    let mut child = start(&path, &[], "use");
+    let heard = listen(&mut child, 3);
+    let error = DataDir::open(&path, None).unwrap_err();
+    assert_eq!(error.exit_code(), 74, "{error}");
+    child.kill().unwrap();
+    child.wait().unwrap();
+    verify(&path, heard).await;
+}
+
+/// Returns whether strace works here. If not, the test is reported as skipped.
+fn strace_works() -> bool {
+    let works = Command::new("strace")
+        .args(["-o", "/dev/null", "true"])
+        .stderr(Stdio::null())
+        .status()
+        .is_ok_and(|status| status.success());
+    if !works {
+        test_kit::skip("strace is missing or may not trace (apt-get install strace)");
+    }
+    works
+}
+
+#[tokio::test]
+async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
+    let _turn = TURN.lock().await;
+    if !strace_works() {
+        return;
+    }
+    // The process must not try again: a second fsync would report success.
+    for (call, when) in [("fdatasync", 1), ("fdatasync", 2), ("fdatasync", 30), ("fsync", 1), ("fsync", 3)] {
+        let keep = tempfile::tempdir().unwrap();
+        let path = keep.path().join("data");
+        DataDir::create(&path).unwrap();
+        let fault = format!("error=EIO:when={when}");
+        let mut child = start_with_fault(&path, call, &fault, "use");
+        let heard = listen(&mut child, 5000);
+        assert!(heard.lines < 5000, "{call} {when}: it went on after a failed fsync");
+        let output = child.wait_with_output().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(74), "{call} {when}: {text}");
+        assert!(text.contains("fsync") && text.contains(path.to_str().unwrap()), "{text}");
+        println!("{call} {when}: ended with 74 after {} acknowledgements", heard.lines);
+        verify(&path, heard).await;
+    }
+}
+
+/// A killed process leaves unsynced bytes in the page cache. The next process reads them, and must
+/// sync them before it uses them in an answer.
+#[tokio::test]
+async fn opening_syncs_what_it_reads_r5() {
+    let _turn = TURN.lock().await;
+    if !strace_works() {
+        return;
+    }
+    let keep = tempfile::tempdir().unwrap();
+    let path = keep.path().join("data");
+    DataDir::create(&path).unwrap();
+    let mut first = start(&path, &[], "use");
+    listen(&mut first, 20);
+    first.kill().unwrap();
+    first.wait().unwrap();
+
+    let trace = keep.path().join("trace");
+    let options = "-f -qq -y -s 200 -e trace=fsync,fdatasync,write,rename -o";
+    let mut tracer = vec!["strace"];
+    tracer.extend(options.split(' '));
+    tracer.push(trace.to_str().unwrap());
+    let mut second = start(&path, &tracer, "use");
+    let heard = listen(&mut second, 5);
+    assert_eq!(heard.lines, 5);
+    // The traced process is a grandchild. It ends when its pipe has no reader.
+    drop(second.stdout.take());
+    second.wait().unwrap();
+
+    let text = fs::read_to_string(&trace).unwrap();
+    let (before, _after) = text.split_once(r#""opened\n"#).expect("the child opened the store");
+    let synced = |name: &str| {
+        let mut syncs = before.lines().filter(|line| line.contains("sync("));
+        syncs.any(|line| line.contains(&format!("{name}>")))
+    };
+    for name in ["data/identity", "data/rollback-guard", "data/peers", "data/boot.new", ".sst", "data", "data/db"] {
+        assert!(synced(name), "{name} was not synced before the first answer:\n{before}");
+    }
+    renames_are_between_syncs(before);
+}
+
+/// Each rename by our code comes after an fsync of the file and before one of its directory.
+fn renames_are_between_syncs(trace: &str) {
+    let ours = |line: &&str| line.contains("rename(") && line.contains(".new\",");
+    let calls: Vec<&str> = trace.lines().collect();
+    let mut seen = 0;
+    for (at, line) in calls.iter().enumerate().filter(|(_at, line)| ours(line)) {
+        let process = line.split(' ').next().unwrap();
+        let of_process = |line: &&&str| line.starts_with(process) && line.contains("sync(");
+        let before = calls[..at].iter().rfind(of_process).expect("a sync before");
+        let after = calls[at..].iter().find(of_process).expect("a sync after");
+        assert!(before.contains(".new>") && after.contains("data>"), "{before}\n{line}\n{after}");
+        seen += 1;
+    }
+    assert!(seen >= 2, "boot and guard are replaced at each open:\n{trace}");
+}

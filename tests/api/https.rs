@@ -1,0 +1,190 @@
+//! The certificate of the signer API.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
+use client::{Client, Options};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+use rustix::process::Signal;
+
+use crate::support::new_node::configure;
+use crate::support::raw;
+use crate::support::world::{PATIENCE, directory, quorate};
+use tempfile::TempDir;
+
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// A certificate that was issued for this node, and its key.
+pub(crate) struct Issued {
+    pub(crate) pem: String,
+    pub(crate) key: String,
+}
+
+pub(crate) fn issue(valid_for: Duration) -> Issued {
+    #[expect(clippy::disallowed_methods, reason = "certificates have dates")]
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.not_after = date_time_ymd(1970, 1, 1) + now.unwrap() + valid_for;
+    // As `openssl req -x509` does.
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    let certificate = params.self_signed(&key).unwrap();
+    Issued { pem: certificate.pem(), key: key.serialize_pem() }
+}
+
+/// Replaces a symbolic link in one step, as certbot does.
+fn link(dir: &Path, name: &str, text: &str) {
+    let number = fs::read_dir(dir).unwrap().count();
+    let target = dir.join(format!("{name}.{number}"));
+    raft_store::disk::write_atomically(&target, &[text.as_bytes()]).unwrap();
+    let new = dir.join("new");
+    symlink(target, &new).unwrap();
+    #[expect(clippy::disallowed_methods, reason = "this is a link")]
+    fs::rename(new, dir.join(name)).unwrap();
+}
+
+/// Sends a request like a client that trusts only `issued`.
+async fn accepts(node: &NodeProcess, issued: &Issued) -> Result<(), String> {
+    let url = format!("https://localhost:{}", node.ports().signer).parse()?;
+    let options = Options { trusted_certificates: Some(issued.pem.clone().into()), ..Options::default() };
+    let response = Client::new(vec![url], options)?.authorized_keys().await;
+    response.map(drop).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_renewed_certificate_needs_no_restart() {
+    let dir = directory();
+    let password = dir.path().join("password");
+    raft_store::disk::write_atomically(&password, &[b"a password"]).unwrap();
+    let mut node = configure(1, dir.path());
+    let settings = "\n[signer.tls]\ncertificate = \"fullchain.pem\"\nkey = \"privkey.pem\"\n";
+    let text = fs::read_to_string(node.config()).unwrap() + settings;
+    raft_store::disk::write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
+    let (old, new) = (issue(90 * DAY), issue(10 * DAY));
+    link(&node.dir, "fullchain.pem", &old.pem);
+    link(&node.dir, "privkey.pem", &old.key);
+    let member = node.run(&["init"]).await.unwrap();
+    node.start().unwrap();
+    let wait = async |what: &str, command: &[&str], text: &str| {
+        let run = async || {
+            let output = node.run(command).await.map_err(|error| error.to_string())?;
+            output.contains(text).then_some(()).ok_or(output)
+        };
+        wait_for(what, PATIENCE, run).await.unwrap();
+    };
+    let bootstrap = ["cluster", "bootstrap", "--single", &member];
+    wait("the node to start", &bootstrap, "").await;
+    let uses = async |issued: &Issued| {
+        let connects = wait_for("the certificate", PATIENCE, || accepts(&node, issued));
+        connects.await.unwrap();
+    };
+    uses(&old).await;
+
+    // Half of it is there.
+    link(&node.dir, "fullchain.pem", &new.pem);
+    node.signal(Signal::HUP).unwrap();
+    let status = ["cluster", "status"];
+    wait("a warning", &status, "the old HTTPS certificate stays in use").await;
+    uses(&old).await;
+
+    // Without a signal.
+    link(&node.dir, "privkey.pem", &new.key);
+    uses(&new).await;
+    wait("its end to be announced", &status, "ends in 10 days").await;
+    let metrics = raw::exchange(node.ports().ops, &raw::get("/metrics")).await.body;
+    let name = "\nquorate_https_certificate_seconds_left ";
+    let left = metrics.split(name).nth(1).unwrap().lines().next().unwrap();
+    let left = Duration::from_secs(left.parse().unwrap());
+    assert!(left < 10 * DAY && left > 9 * DAY, "{left:?}");
+}
+
+/// A node that uses HTTPS, and has not started.
+struct Unchecked {
+    dir: TempDir,
+    node: NodeProcess,
+}
+
+impl Unchecked {
+    fn new(certificate: &str) -> Self {
+        let dir = directory();
+        let node = configure(1, dir.path());
+        let settings = "\n[signer.tls]\ncertificate = \"tls.pem\"\nkey = \"tls.key\"\n";
+        let text = fs::read_to_string(node.config()).unwrap() + settings;
+        raft_store::disk::write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
+        let path = node.dir.join("tls.pem");
+        raft_store::disk::write_atomically(&path, &[certificate.as_bytes()]).unwrap();
+        Self { dir, node }
+    }
+
+    /// Checks the configuration with this key. Returns the exit code and the errors.
+    fn check(&self, key: &[u8]) -> (Option<i32>, String) {
+        assert!(self.dir.path().exists());
+        let path = self.node.dir.join("tls.key");
+        raft_store::disk::write_atomically(&path, &[key]).unwrap();
+        let checked = std::process::Command::new(quorate())
+            .args(["config", "check", "--config"])
+            .arg(self.node.config())
+            .output()
+            .unwrap();
+        let error = String::from_utf8(checked.stderr).unwrap();
+        (checked.status.code(), error)
+    }
+}
+
+#[tokio::test]
+async fn an_encrypted_https_key_is_named() {
+    let node = Unchecked::new(&issue(90 * DAY).pem);
+    for start in [
+        "-----BEGIN ENCRYPTED PRIVATE KEY-----\n",
+        "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,9F\n\n",
+    ] {
+        let key = format!("{start}MIHsMFcGCSqGSIb3DQEFDTBK\n-----END EC PRIVATE KEY-----\n");
+        let (code, error) = node.check(key.as_bytes());
+        assert_eq!(code, Some(64));
+        assert!(error.contains("is encrypted") && error.contains("openssl pkey"), "{error}");
+    }
+}
+
+/// R32. A key loses its line breaks in an environment variable, in YAML or in a console.
+#[tokio::test]
+async fn a_damaged_https_key_is_read_or_never_shown_r32() {
+    let issued = issue(90 * DAY);
+    let node = Unchecked::new(&issued.pem);
+    let key = issued.key.trim();
+    let utf16 = key.encode_utf16().flat_map(u16::to_le_bytes);
+    for saved in [
+        key.replace('\n', "").into_bytes(),
+        key.replace('\n', " ").into_bytes(),
+        key.replace('\n', "\\n").into_bytes(),
+        key.replace('\n', "\r\n").into_bytes(),
+        format!("# ------- our key\n{key}").into_bytes(),
+        key.replace('\n', "\\r\\n").into_bytes(),
+        format!("\u{feff}{key}").into_bytes(),
+        [0xff, 0xfe].into_iter().chain(utf16).collect(),
+    ] {
+        assert_eq!(node.check(&saved), (Some(0), String::new()));
+    }
+    let middle = key.len() / 2;
+    for damaged in [
+        &key[..middle],
+        &key[middle..],
+        &key.replace("-----BEGIN", "-----BEGN"),
+        &key.replace("-----BEGIN PRIVATE KEY-----", ""),
+        &key.replace('M', "*"),
+        "",
+    ] {
+        let (code, error) = node.check(damaged.as_bytes());
+        assert_eq!(code, Some(64), "{damaged}");
+        assert!(error.contains("tls.key") && error.len() < 400, "{error}");
+        let body = key.lines().nth(1).unwrap().as_bytes();
+        for secret in body.chunks(8) {
+            let text = std::str::from_utf8(secret).unwrap();
+            assert!(!error.contains(text), "{error}");
+            assert!(!error.contains(&format!("{secret:?}")[1..20]), "{error}");
+        }
+    }
+}

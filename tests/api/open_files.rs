@@ -1,0 +1,90 @@
+//! Connections cannot use up the open files that a node needs for its rollback guard.
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Command;
+
+use cli::dev::deadline::wait_for;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tezos::{Curve, PublicKey};
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::support::world::{PATIENCE, World, attestation, directory, quorate};
+
+/// What the default configuration needs. The default limit of systemd is 1,024.
+const FILES: u64 = 624;
+
+/// R43.
+#[tokio::test]
+async fn silent_connections_leave_a_node_its_files_r43() {
+    // The connections of this test are open files of this process.
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let current = maximum;
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
+
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    world.kill(1);
+    let node = world.cluster.node(1).unwrap();
+    let (ports, guard) = (node.ports(), node.data_dir().join("rollback-guard"));
+    // The node inherits the limit of this process.
+    let current = Some(FILES / 2);
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
+    world.start(1);
+    let current = maximum;
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
+    world.ready().await;
+    let pid = world.cluster.node(1).unwrap().pid().unwrap();
+    let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
+    let soft = limits.lines().find_map(|line| {
+        let numbers = line.strip_prefix("Max open files")?;
+        numbers.split_whitespace().next()
+    });
+    assert_eq!(soft, Some(FILES.to_string().as_str()), "{limits}");
+
+    let mut strangers = Vec::new();
+    for _ in 0..550 {
+        strangers.push(stranger(ports.signer).await);
+        strangers.push(stranger(ports.ops).await);
+    }
+    // A signature on another node adds log entries here, so this node writes its rollback guard.
+    let before = fs::read(&guard).unwrap();
+    sign(&mut world, 2, &key).await;
+    let written = || async {
+        let now = fs::read(&guard).map_err(|error| error.to_string())?;
+        (now != before).then_some(()).ok_or_else(|| "the old one".to_owned())
+    };
+    wait_for("a new guard", PATIENCE, written).await.unwrap();
+    sign(&mut world, 1, &key).await;
+    world.ready().await;
+}
+
+async fn sign(world: &mut World, on: u64, key: &PublicKey) {
+    let level_round = world.next_level_round();
+    let message = attestation(key, level_round, 0);
+    world.insist(&[on], key, &message).await.signature();
+}
+
+/// Connects from an address that no baker uses.
+async fn stranger(port: u16) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    let from = Ipv4Addr::new(127, 0, 0, 2);
+    socket.bind(SocketAddr::from((from, 0))).unwrap();
+    let to = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    socket.connect(to).await.unwrap()
+}
+
+#[test]
+fn a_node_with_too_few_files_exits_64_and_names_the_limit() {
+    let directory = directory();
+    let config = directory.path().join("node.toml");
+    fs::write(&config, "data_dir = \"data\"\npeers.address = \"n1:7101\"\n").unwrap();
+    let limit = format!("ulimit -n {}; exec \"$0\" \"$@\"", FILES - 1);
+    let mut command = Command::new("sh");
+    command.args(["-c", &limit, quorate(), "node", "--config"]);
+    let output = command.arg(config).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(64), "{said}");
+    let advice = format!("`LimitNOFILE={FILES}`");
+    assert!(said.contains(&advice), "{said}");
+}

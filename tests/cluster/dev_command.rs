@@ -1,0 +1,198 @@
+//! `quorate dev`, the command that a newcomer runs first.
+
+use std::io::{BufRead as _, BufReader, Lines};
+use std::net::TcpListener;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
+
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+
+use crate::support::stopped_node::softhsm;
+use crate::support::world::{PATIENCE, directory, quorate};
+
+fn dev(dir: &Path, options: &[&str]) -> Command {
+    let mut command = Command::new(quorate());
+    command.args(["dev", "--signer-port", "0", "--dir"]).arg(dir);
+    command.args(options).stdin(Stdio::null());
+    command
+}
+
+fn text(output: &Output) -> String {
+    String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap()
+}
+
+/// Runs the demo to its end.
+fn demo(dir: &Path, options: &[&str]) {
+    let output = dev(dir, &["--demo"]).args(options).output().unwrap();
+    let text = text(&output);
+    assert!(output.status.success(), "{text}");
+    assert!(text.contains("all nodes return the same signatures"), "{text}");
+    println!("{text}");
+}
+
+/// A running `quorate dev`. Dropping it kills the process.
+struct Running {
+    process: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+    /// The process ids of the nodes.
+    nodes: Vec<Pid>,
+}
+
+impl Running {
+    /// Starts the command and waits until it has started the nodes.
+    fn start(dir: &Path) -> Self {
+        let mut process = dev(dir, &[]).stdout(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        let mut running = Self { process, lines, nodes: Vec::new() };
+        for _ in 1..=3 {
+            let line = running.line_with("process ");
+            let pid = line.rsplit(' ').next().unwrap().parse().unwrap();
+            running.nodes.push(Pid::from_raw(pid).unwrap());
+        }
+        running
+    }
+
+    fn line_with(&mut self, part: &str) -> String {
+        let mut lines = self.lines.by_ref().map(Result::unwrap);
+        let found = lines.find(|line| line.contains(part));
+        found.unwrap_or_else(|| panic!("it ended before it printed {part:?}"))
+    }
+
+    /// Waits until all nodes have ended, with all their threads.
+    async fn nodes_end(&self) {
+        for node in &self.nodes {
+            let threads = format!("/proc/{}/task", node.as_raw_nonzero());
+            wait_for("the end of a node", PATIENCE, || async {
+                match Path::new(&threads).exists() {
+                    true => Err(threads.clone()),
+                    false => Ok(()),
+                }
+            })
+            .await
+            .unwrap();
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Both fail if the process has ended.
+        self.process.kill().ok();
+        self.process.wait().ok();
+    }
+}
+
+#[test]
+fn demos_with_and_without_hsm_run_in_one_directory() {
+    let dir = directory();
+    let hsm: &[&str] = match softhsm() {
+        Some(_) => &["--hsm"],
+        None => &[],
+    };
+    for options in [hsm, &[], hsm] {
+        demo(dir.path(), options);
+    }
+}
+
+/// Ctrl-C in a terminal goes to the whole process group.
+#[tokio::test]
+async fn the_demo_runs_after_an_interrupted_first_start() {
+    let dir = directory();
+    let (options, created): (&[&str], _) = match softhsm() {
+        Some(_) => (&["--hsm"], "hsm/node2/tokens"),
+        None => (&[], "password"),
+    };
+    let process = dev(dir.path(), options).process_group(0).spawn().unwrap();
+    let created = dir.path().join(created);
+    wait_for("the first files", PATIENCE, || async { created.exists().then_some(()).ok_or_else(String::new) })
+        .await
+        .unwrap();
+    kill_process_group(Pid::from_child(&process), Signal::INT).unwrap();
+    let output = process.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    demo(dir.path(), options);
+}
+
+#[test]
+fn a_port_in_use_is_named_with_the_option_to_change_it() {
+    let dir = directory();
+    let ports = Ports::plan(0, 3).unwrap();
+    let used = ports[1].signer;
+    let _listener = TcpListener::bind(("127.0.0.1", used)).unwrap();
+    let first = ports[0].signer.to_string();
+    let mut command = Command::new(quorate());
+    let command = command.args(["dev", "--signer-port", &first, "--dir"]);
+    let output = command.arg(dir.path()).output().unwrap();
+    let text = text(&output);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(text.contains(&format!("port {used} is not available")), "{text}");
+    assert!(text.contains("--signer-port 0"), "{text}");
+}
+
+#[tokio::test]
+async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
+    test_kit::need("curl");
+    let dir = directory();
+    // The printed commands must work when copied.
+    let dir = dir.path().join("it's a $HOME");
+    std::fs::create_dir(&dir).unwrap(); // otherwise, this name is taken for a mistake
+    let mut running = Running::start(&dir);
+    // The demo starts the first leader again, so that node has another process now.
+    let line = running.line_with("Kill the leader");
+    let victim = if line.contains("node 2") { 3 } else { 2 };
+    running.line_with("What you can do next");
+    for expected in [r#"{"signature":"edsig"#, "leader"] {
+        let line = running.line_with(": ");
+        let (_, command) = line.split_once(": ").unwrap();
+        let output = Command::new("sh").args(["-c", command]).output().unwrap();
+        assert!(text(&output).contains(expected), "{command}: {output:?}");
+    }
+    let documents = running.line_with(".md");
+    for document in documents.split([' ', ',']).filter(|word| word.ends_with(".md")) {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        assert!(root.join(document).exists(), "{document}");
+    }
+    running.line_with("Press Ctrl-C");
+
+    let in_use = dev(&dir, &["--demo"]).output().unwrap();
+    assert!(text(&in_use).contains("another `quorate dev`"), "{in_use:?}");
+
+    kill_process(running.nodes[victim - 1], Signal::KILL).unwrap();
+    running.line_with(&format!("Node {victim} ended"));
+    let log = dir.join(format!("node{victim}/node.log"));
+    let starts = || std::fs::read_to_string(&log).unwrap().matches("started").count();
+    let before = starts();
+    wait_for("the node to start again", PATIENCE, || async {
+        (starts() > before).then_some(()).ok_or_else(String::new)
+    })
+    .await
+    .unwrap();
+
+    let config = dir.join("node1/node.toml");
+    let remove = ["cluster", "remove", "2", "3", "--yes", "--config"];
+    let removed = Command::new(quorate()).args(remove).arg(config).output();
+    let removed = removed.unwrap();
+    assert!(removed.status.success(), "{}", text(&removed));
+    running.line_with("It stays stopped");
+
+    kill_process(Pid::from_child(&running.process), Signal::INT).unwrap();
+    assert!(running.process.wait().unwrap().success());
+    running.nodes_end().await;
+
+    let again = dev(&dir, &["--demo"]).output().unwrap();
+    let delete = format!("to begin again with new nodes, delete {}", dir.display());
+    assert!(text(&again).contains(&delete), "{}", text(&again));
+}
+
+/// R40. The kernel ends the nodes, and the next run waits for that.
+#[tokio::test]
+async fn nodes_end_with_a_killed_dev_and_the_next_run_works() {
+    let dir = directory();
+    let mut running = Running::start(dir.path());
+    running.process.kill().unwrap();
+    demo(dir.path(), &[]);
+    running.nodes_end().await;
+}

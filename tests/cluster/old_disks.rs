@@ -1,0 +1,96 @@
+//! Directories whose writes do not survive a reboot.
+
+use std::fs;
+use std::path::Path;
+
+use tempfile::TempDir;
+
+use crate::support::new_node::configure;
+use crate::support::world::{directory, quorate};
+
+/// Mounts file systems that no other process sees, also without the rights of root, and runs commands.
+/// Returns their exit codes and output.
+fn run_with_mounts(dir: &Path, script: &str) -> String {
+    let shell = || {
+        let mut unshare = test_kit::command("unshare");
+        unshare.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
+        unshare
+    };
+    if !shell().arg("mount -t tmpfs memory /tmp").status().unwrap().success() {
+        test_kit::cannot_run("this user may not mount in a user namespace");
+    }
+    let output = shell()
+        .arg(format!(
+            "quorate() {{ timeout 60 $QUORATE --config node1/node.toml \"$@\" && echo exit 0 || echo exit $?; }}\n{script}"
+        ))
+        .env("QUORATE", quorate())
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8(text).unwrap();
+    assert!(output.status.success(), "{text}");
+    text
+}
+
+async fn node() -> TempDir {
+    let dir = directory();
+    configure(1, dir.path()).run(&["init"]).await.unwrap();
+    dir
+}
+
+/// The "Overlay File System" of a Raspberry Pi: the directory has a node, which gets older at each boot.
+#[tokio::test]
+async fn a_node_on_an_overlay_in_memory_is_refused() {
+    let dir = node().await;
+    let overlay = "
+        mkdir memory
+        mount -t tmpfs memory memory
+        mkdir memory/upper memory/work
+        mount -t overlay overlay -o lowerdir=node1/data,upperdir=$PWD/memory/upper,workdir=$PWD/memory/work node1/data
+        ";
+    for command in ["node", "config check", "init", "init --again"] {
+        let text = run_with_mounts(dir.path(), &format!("{overlay} quorate {command} 2>&1"));
+        for expected in [
+            "exit 66",
+            "node1/data: ",
+            "the overlay on ",
+            "(tmpfs on ",
+            "turn off the \"Overlay File System\" in `raspi-config`",
+            "set `data_dir` to a place on another disk",
+            "only old files of this node",
+        ] {
+            assert!(text.contains(expected), "{command}: {expected:?}: {text}");
+        }
+        fs::remove_dir(dir.path().join("memory")).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_guard_in_memory_is_refused() {
+    let dir = node().await;
+    let config = dir.path().join("node1/node.toml");
+    let settings = fs::read_to_string(&config).unwrap();
+    fs::create_dir(dir.path().join("second")).unwrap();
+    let settings = format!("rollback_guard_file = \"../second/guard\"\n{settings}");
+    raft_store::disk::write_atomically(&config, &[settings.as_bytes()]).unwrap();
+    let text = run_with_mounts(dir.path(), "quorate config check; mount -t tmpfs memory second; quorate node 2>&1");
+    assert!(text.contains("exit 0\n") && text.contains("exit 66"), "{text}");
+    assert!(text.contains("second/guard: ") && text.contains("is in memory, so files here"), "{text}");
+}
+
+/// The layer of a container that looks from inside as if it were on a disk.
+#[tokio::test]
+async fn a_layer_of_a_container_needs_a_setting() {
+    let dir = node().await;
+    let overlay = "
+        mkdir -p upper work layer
+        mount -t overlay overlay -o lowerdir=layer,upperdir=$PWD/upper,workdir=$PWD/work node1/data
+        quorate init 2>&1
+        sed -i '1i data_dir_survives_reboots = true' node1/node.toml
+        quorate init";
+    let text = run_with_mounts(dir.path(), overlay);
+    let (refused, allowed) = text.split_once("exit 66").unwrap();
+    assert!(refused.contains("`data_dir_survives_reboots = true`"), "{text}");
+    assert!(allowed.contains("exit 0"), "{text}");
+}

@@ -1,0 +1,115 @@
+//! R39: a new cluster continues with the keys of one that lost its majority.
+
+use std::path::Path;
+
+use cli::dev::deadline::wait_for;
+use node::admin::WatermarkExport;
+use tezos::{Curve, PublicKey};
+
+use crate::support::new_node::NewNode;
+use crate::support::world::{PATIENCE, World, attestation, insist, level_round};
+
+/// Returns the only file in a directory.
+fn only_file(dir: &Path) -> String {
+    let mut files = std::fs::read_dir(dir).unwrap();
+    let file = files.next().unwrap().unwrap();
+    assert!(files.next().is_none());
+    file.path().display().to_string()
+}
+
+#[tokio::test]
+async fn a_lost_cluster_is_recovered_above_everything_it_signed_r39() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let sign = |level| attestation(&key, level_round(level, 0), 0);
+    world.ask(&[1], &key, &sign(10)).await.signature();
+    let (backup, disk) = (world.dir().join("backup"), world.dir().join("disk"));
+    let out = backup.display().to_string();
+    for _ in 0..2 {
+        let export = ["watermarks", "export", "--out", &out, "--keep", "1"];
+        world.quorate(2, &export).await;
+    }
+    let status = world.quorate(3, &["cluster", "status"]).await;
+    assert!(status.contains("last backup: "), "{status}");
+    world.ask(&[1], &key, &sign(20)).await.signature();
+    (1..=3).for_each(|id| world.kill(id));
+
+    let keys = world.node(1).data_dir().join("keys");
+    let new = NewNode::start(11, world.dir(), &keys, &[]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    let data = world.node(1).data_dir().display().to_string();
+    let out = disk.display().to_string();
+    let export = ["watermarks", "export", "--data-dir", &data, "--out", &out];
+    new.runs(&export).await;
+    let (backup, disk) = (only_file(&backup), only_file(&disk));
+    let recover = ["cluster", "recover", "--yes", "--first-level", "NetXdQprcVkpaWU=1", "--watermarks", &backup, &disk];
+
+    world.start(2);
+    let starts = || async {
+        let status = world.cluster.status(2).await;
+        status.map(drop).map_err(|error| error.to_string())
+    };
+    wait_for("node 2 to start", PATIENCE, starts).await.unwrap();
+    let running = new.process.run(&recover).await.unwrap_err().to_string();
+    assert!(running.contains("node 2 at ") && running.contains("is running"), "{running}");
+    world.kill(2);
+
+    refuses_without_keys(&new, &recover, &disk).await;
+
+    refuses_a_low_key(&new, &recover, &key).await;
+
+    let output = new.runs(&recover).await;
+    println!("{output}");
+    assert!(output.contains("signs on any chain from level 121"), "{output}");
+    let again = new.runs(&recover).await;
+    assert!(again.contains("is already enrolled"), "{again}");
+    let client = new.client();
+    let below = insist(&client, &world.checker, &key, &sign(120)).await;
+    assert!(format!("{below:?}").contains("from level 121 on"), "{below:?}");
+    insist(&client, &world.checker, &key, &sign(121)).await.signature();
+}
+
+#[tokio::test]
+async fn a_cluster_with_most_of_its_disks_is_not_recovered_r39() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let keys = world.node(1).data_dir().join("keys");
+    let new = NewNode::start(11, world.dir(), &keys, &[]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    let mut recover = vec!["cluster", "recover", "--yes", "--watermarks"];
+    let mut files = Vec::new();
+    for id in 1..=3 {
+        world.kill(id);
+    }
+    for id in 1..=2 {
+        let out = world.dir().join(format!("disk{id}"));
+        let data = world.node(id).data_dir().display().to_string();
+        let to = out.display().to_string();
+        new.runs(&["watermarks", "export", "--data-dir", &data, "--out", &to]).await;
+        files.push(only_file(&out));
+    }
+    recover.extend(files.iter().map(String::as_str));
+    let refused = new.process.run(&recover).await.unwrap_err().to_string();
+    assert!(refused.contains("2 of 3 old disks are available"), "{refused}");
+}
+
+/// A key that was enrolled too low must not sign again what the old cluster signed. It is disabled afterwards.
+async fn refuses_a_low_key(new: &NewNode, recover: &[&str], key: &PublicKey) {
+    let (public, hash) = (key.to_string(), key.hash().to_string());
+    new.runs(&["key", "enroll", &public, "--yes", "--any-chain-from", "0"]).await;
+    let refused = new.process.run(recover).await.unwrap_err().to_string();
+    assert!(refused.contains("may sign again"), "{refused}");
+    let status = new.runs(&["cluster", "status"]).await;
+    assert!(!status.contains("lost cluster"), "it has committed: {status}");
+    new.runs(&["key", "disable", &hash, "--yes"]).await;
+}
+
+/// Versions up to 0.4.0 export no keys from the disk of a later one.
+async fn refuses_without_keys(new: &NewNode, recover: &[&str], disk: &str) {
+    let whole = std::fs::read(disk).unwrap();
+    let mut empty: WatermarkExport = serde_json::from_slice(&whole).unwrap();
+    empty.keys.clear();
+    std::fs::write(disk, serde_json::to_vec(&empty).unwrap()).unwrap();
+    let refused = new.process.run(recover).await.unwrap_err().to_string();
+    assert!(refused.contains("export its disk again"), "{refused}");
+    std::fs::write(disk, whole).unwrap();
+}

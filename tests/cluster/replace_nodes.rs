@@ -1,0 +1,339 @@
+//! R38: nodes are replaced, added and removed while the cluster signs.
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
+use cli::local::AdminClient;
+use client::{Client, Options};
+use node::admin::{NodeReport, Status};
+use node::cluster::MemberSpec;
+use node::exit::ExitError;
+use raft_store::replica::Committed;
+use rules::command::OperatorCommand;
+use rules::state::NodeStatus;
+use tezos::{Curve, PublicKey};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use crate::support::checker::Checker;
+use crate::support::new_node::{NewNode, configure};
+use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, insist, level_round, more, rounds};
+
+/// Returns a client that tries these nodes in this order.
+fn client(urls: &[String]) -> Client {
+    let endpoints = urls.iter().map(|url| url.parse().unwrap());
+    Client::new(endpoints.collect(), Options::default()).unwrap()
+}
+
+/// Creates a new node with the keys of `world`, which will join its cluster.
+pub(crate) async fn new_node(world: &World, id: u64) -> NewNode {
+    let status = world.cluster.status(1).await;
+    let status = match status {
+        Ok(status) => status,
+        Err(_) => world.cluster.status(2).await.unwrap(),
+    };
+    let keys = world.node(1).data_dir().join("keys");
+    NewNode::start(id, world.dir(), &keys, &members(&status)).await
+}
+
+/// Returns what `quorate init --join` needs to know.
+fn members(status: &Status) -> Vec<String> {
+    let member = |node: &NodeReport| format!("{}#{}", node.address, node.fingerprint);
+    status.nodes.iter().map(member).collect()
+}
+
+#[tokio::test]
+async fn a_dead_node_is_replaced_and_cannot_return_r38() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let signed = attestation(&key, level_round(1, 0), 0);
+    let first = world.ask(&[1], &key, &signed).await.signature();
+    world.kill(3);
+    // The first replacement never starts, so it is replaced too.
+    let never = configure(4, world.dir());
+    let never = never.run(&["init"]).await.unwrap();
+    let change =
+        OperatorCommand::ChangeNodes { join: vec![never.parse::<MemberSpec>().unwrap().member()], leave: [3].into() };
+    let socket = world.node(1).data_dir().join("admin.sock");
+    let admin = AdminClient::new(&socket, PATIENCE).unwrap();
+    admin.propose(change).await.unwrap();
+    let new = new_node(&world, 5).await;
+
+    let command = ["cluster", "replace", "4", &new.member, "--yes"];
+    let output = world.quorate(1, &command).await;
+    println!("{output}");
+    for line in [
+        "node 5 has a copy of the log, and votes",
+        "node 5 can sign with 1 of 1 keys",
+        "was removed permanently",
+        "1 of 3 nodes may fail now",
+    ] {
+        assert!(output.contains(line), "{line:?} is missing:\n{output}");
+    }
+    let again = world.quorate(2, &command).await;
+    assert!(again.ends_with("1 of 3 nodes may fail now"), "{again}");
+
+    // The new node knows what was signed before, and replaces a second one that fails.
+    world.kill(1);
+    let others = client(&[new.process.signer_url(), world.node(2).signer_url()]);
+    let same = insist(&others, &world.checker, &key, &signed).await;
+    assert_eq!(same.signature(), first);
+    let other = attestation(&key, level_round(1, 0), 1);
+    insist(&others, &world.checker, &key, &other).await.conflict();
+    let next = attestation(&key, level_round(2, 0), 0);
+    insist(&others, &world.checker, &key, &next).await.signature();
+
+    world.start(3);
+    let old = world.cluster.node(3).unwrap();
+    let ended = old.wait_ended(PATIENCE).await.unwrap();
+    assert_eq!(ended.code(), Some(66));
+    let log = fs::read_to_string(old.log()).unwrap();
+    assert!(log.contains("removed from its cluster"), "{log}");
+    old.start().unwrap();
+    assert_eq!(old.wait_ended(PATIENCE).await.unwrap().code(), Some(66));
+}
+
+/// Requests one round after the other until `stop`. Each request must be signed.
+pub(crate) async fn bake(
+    client: Client,
+    (checker, key): (Arc<Checker>, PublicKey),
+    signed: Arc<AtomicUsize>,
+    stop: Arc<AtomicBool>,
+) {
+    for at in rounds(5) {
+        if stop.load(Ordering::Relaxed) {
+            return;
+        }
+        let message = attestation(&key, at, 0);
+        ask(&client, &checker, &key, &message).await.signature();
+        signed.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test]
+async fn every_running_node_is_replaced_without_losing_a_request_r38() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
+    let mut new = Vec::new();
+    for id in 4..=6 {
+        new.push(new_node(&world, id).await);
+    }
+    let urls = new.iter().map(|node| node.process.signer_url());
+    let urls: Vec<_> = urls.chain((1..=3).map(|id| world.node(id).signer_url())).collect();
+    let seen = (Arc::clone(&world.checker), key.clone());
+    let baking = tokio::spawn(bake(client(&urls), seen, Arc::clone(&signed), Arc::clone(&stop)));
+    more(&signed, 20).await;
+
+    // The leader first.
+    let leader = world.leader().await;
+    let mut order = vec![leader];
+    order.extend((1..=3).filter(|id| *id != leader));
+    for (old, node) in order.iter().zip(&new) {
+        let id = old.to_string();
+        let command = ["cluster", "replace", &id, &node.member, "--yes"];
+        let output = world.quorate(*old, &command).await;
+        println!("{output}");
+        let ended = world.cluster.node(*old).unwrap().wait_ended(PATIENCE).await;
+        assert_eq!(ended.unwrap().code(), Some(66));
+        more(&signed, 20).await;
+    }
+    stop.store(true, Ordering::Relaxed);
+    baking.await.unwrap();
+    let status = new[0].runs(&["cluster", "status"]).await;
+    assert!(status.ends_with("1 of 3 nodes may fail now"), "{status}");
+}
+
+#[tokio::test]
+async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
+    let world = World::of(&[Curve::Ed25519]).await; // for its keys and directory
+    let key = world.key(Curve::Ed25519);
+    let keys = world.node(1).data_dir().join("keys");
+    let one = NewNode::start(11, world.dir(), &keys, &[]).await;
+    one.runs(&["cluster", "bootstrap", "--single", &one.member]).await;
+    let public = key.to_string();
+    let enroll = ["key", "enroll", &public, "--yes", "--any-chain-from", "0"];
+    one.runs(&enroll).await;
+    let signed = attestation(&key, level_round(1, 0), 0);
+    let alone = client(&[one.process.signer_url()]);
+    let first = insist(&alone, &world.checker, &key, &signed).await.signature();
+    let refused = one.process.run(&["cluster", "remove", "1", "--yes"]).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("the cluster would have 0 nodes"), "{refused}");
+
+    let join = [one.member.clone()];
+    let mut new = Vec::new();
+    for (id, end) in [(12, "1 of 3 nodes may fail now"), (14, "2 of 5 nodes may fail now")] {
+        for id in id..id + 2 {
+            new.push(NewNode::start(id, world.dir(), &keys, &join).await);
+        }
+        let [.., a, b] = &new[..] else { unreachable!() };
+        let output = one.runs(&["cluster", "add", &a.member, &b.member]).await;
+        assert!(output.ends_with(end), "{output}");
+        let others = client(&[a.process.signer_url(), b.process.signer_url()]);
+        let same = insist(&others, &world.checker, &key, &signed).await;
+        assert_eq!(same.signature(), first);
+    }
+
+    // Two of five nodes fail, and are removed.
+    new[0].process.kill().unwrap();
+    new[1].process.kill().unwrap();
+    let next = attestation(&key, level_round(2, 0), 0);
+    insist(&alone, &world.checker, &key, &next).await.signature();
+    let output = one.runs(&["cluster", "remove", "2", "3", "--yes"]).await;
+    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+    let output = one.runs(&["cluster", "remove", "4", "5", "--yes"]).await;
+    assert!(output.ends_with("0 of 1 nodes may fail now"), "{output}");
+    let other = attestation(&key, level_round(2, 0), 1);
+    insist(&alone, &world.checker, &key, &other).await.conflict();
+}
+
+/// The nodes of a cluster whose members change.
+struct Fleet {
+    world: World,
+    /// The nodes that replaced others.
+    new: Vec<NewNode>,
+    /// Where the bakers send their requests.
+    urls: Arc<Mutex<Vec<String>>>,
+}
+
+impl Fleet {
+    fn node(&mut self, id: u64) -> &mut NodeProcess {
+        let new = self.new.iter_mut().map(|new| &mut new.process);
+        let mut new = new.filter(|node| node.id() == id);
+        match new.next() {
+            Some(node) => node,
+            None => self.world.cluster.node(id).unwrap(),
+        }
+    }
+
+    fn admin(&self, id: u64) -> AdminClient {
+        let home = self.world.dir().join(format!("node{id}"));
+        AdminClient::new(&home.join("data/admin.sock"), PATIENCE).unwrap()
+    }
+
+    /// Starts to send a command to a node, which may be killed meanwhile.
+    async fn start_command(&self, id: u64, command: OperatorCommand) -> JoinHandle<Result<Committed, ExitError>> {
+        let admin = self.admin(id);
+        let (started, has_started) = oneshot::channel();
+        let sent = tokio::spawn(async move {
+            started.send(()).unwrap();
+            admin.propose(command).await
+        });
+        has_started.await.unwrap();
+        sent
+    }
+
+    /// Sends a command again. That is harmless, and necessary if the first one was lost.
+    async fn repeat_command(&self, id: u64, command: &OperatorCommand) {
+        let admin = self.admin(id);
+        let again = || async {
+            let sent = admin.propose(command.clone()).await;
+            sent.map_err(|error| error.to_string())
+        };
+        wait_for("the command", PATIENCE, again).await.unwrap();
+    }
+
+    /// Waits until the node `id` reports that `node` has a status, or is no longer listed.
+    async fn wait_until(&self, id: u64, node: u64, wanted: Option<NodeStatus>) -> Status {
+        let reported = || async {
+            let status = self.admin(id).status().await;
+            let status = status.map_err(|error| error.to_string())?;
+            let found = status.nodes.iter().find(|report| report.id == node);
+            match found.map(|report| report.status) == wanted {
+                true => Ok(status),
+                false => Err(format!("node {id} reports {:?}", status.nodes)),
+            }
+        };
+        let what = format!("node {node} to be {wanted:?}");
+        wait_for(&what, PATIENCE, reported).await.unwrap()
+    }
+}
+
+/// Sends requests for one round after the other, which another baker conflicts with.
+async fn conflict(
+    baker: u64,
+    (checker, key): (Arc<Checker>, PublicKey),
+    urls: Arc<Mutex<Vec<String>>>,
+    signed: Arc<AtomicUsize>,
+    stop: Arc<AtomicBool>,
+) {
+    for at in rounds(5) {
+        let urls = urls.lock().unwrap().clone();
+        let message = attestation(&key, at, baker);
+        if let Outcome::Signed(_) = insist(&client(&urls), &checker, &key, &message).await {
+            signed.fetch_add(1, Ordering::Relaxed);
+        }
+        if stop.load(Ordering::Relaxed) {
+            return;
+        }
+    }
+}
+
+/// Kills each kind of node while the command is sent, or as soon as a step is visible, and starts it
+/// again.
+#[tokio::test]
+async fn a_replacement_survives_kill_9_of_any_node_at_any_step_r38() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
+    let urls = (1..=3).map(|id| world.node(id).signer_url()).collect();
+    let urls = Arc::new(Mutex::new(urls));
+    let (signed, stop) = <(Arc<AtomicUsize>, Arc<AtomicBool>)>::default();
+    let bakers = (1..=2).map(|baker| {
+        let (urls, signed, stop) = (Arc::clone(&urls), Arc::clone(&signed), Arc::clone(&stop));
+        tokio::spawn(conflict(baker, seen.clone(), urls, signed, stop))
+    });
+    let bakers: Vec<_> = bakers.collect();
+    let keys = world.node(1).data_dir().join("keys");
+    let mut fleet = Fleet { world, new: Vec::new(), urls };
+    let mut voters = vec![1, 2, 3];
+    let mut id = 3;
+    for step in [None, Some(NodeStatus::Joining), Some(NodeStatus::Voter)] {
+        for victim in ["the leader", "a follower", "the new node", "the old node"] {
+            id += 1;
+            let status = fleet.wait_until(voters[0], voters[1], Some(NodeStatus::Voter)).await;
+            let leader = status.leader.unwrap_or(voters[0]);
+            let followers: Vec<u64> = voters.iter().copied().filter(|id| *id != leader).collect();
+            let [old, watcher] = followers[..] else { panic!("the leader {leader} is not one of {voters:?}") };
+            let new = NewNode::start(id, fleet.world.dir(), &keys, &members(&status)).await;
+            let command = OperatorCommand::ChangeNodes {
+                join: vec![new.member.parse::<MemberSpec>().unwrap().member()],
+                leave: [old].into(),
+            };
+            fleet.urls.lock().unwrap().push(new.process.signer_url());
+            fleet.new.push(new);
+            let sent = fleet.start_command(watcher, command.clone()).await;
+            if step.is_some() {
+                sent.await.unwrap().unwrap();
+                fleet.wait_until(watcher, id, step).await;
+            }
+            let killed = match victim {
+                "the leader" => leader,
+                "a follower" => watcher,
+                "the new node" => id,
+                _ => old,
+            };
+            println!("{victim}, node {killed}, is killed when node {id} is {step:?}");
+            fleet.node(killed).kill().unwrap();
+            more(&signed, 5).await;
+            fleet.node(killed).start().unwrap();
+            let survivor = if killed == watcher { leader } else { watcher };
+            fleet.repeat_command(survivor, &command).await;
+            fleet.wait_until(survivor, id, Some(NodeStatus::Voter)).await;
+            fleet.wait_until(survivor, old, None).await;
+            let ended = fleet.node(old).wait_ended(PATIENCE).await.unwrap();
+            assert_eq!(ended.code(), Some(66), "node {old}");
+            let url = fleet.node(old).signer_url();
+            fleet.urls.lock().unwrap().retain(|other| *other != url);
+            voters = vec![leader, watcher, id];
+        }
+    }
+    more(&signed, 20).await;
+    stop.store(true, Ordering::Relaxed);
+    for baker in bakers {
+        baker.await.unwrap();
+    }
+}

@@ -1,0 +1,245 @@
+//! The nodes of a lost cluster get their power back after its keys were recovered (R39).
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
+use node::admin::Status;
+use node::cluster::card_at;
+use node::peers::tls_transport::call_as_nobody;
+use node::peers::transport::RequestKind;
+use raft_store::codec;
+use rules::member::Fingerprint;
+use tezos::Curve;
+use tokio::time::sleep;
+
+use crate::compatibility::upgrade::earlier_builds;
+use crate::support::new_node::{NewNode, configure};
+use crate::support::world::{Outcome, PATIENCE, World, attestation, insist, level_round, plan};
+
+/// The last level that the lost cluster signs. No backup contains it.
+const LAST: u32 = 150;
+
+/// Signs something, makes a backup, signs [`LAST`], and cuts the power of all nodes. Returns the backup.
+async fn lose(world: &mut World) -> String {
+    let key = world.key(Curve::Ed25519);
+    let first = attestation(&key, level_round(10, 0), 0);
+    world.insist(&[1, 2, 3], &key, &first).await.signature();
+    let out = world.dir().join("backup");
+    let to = out.display().to_string();
+    world.quorate(2, &["watermarks", "export", "--out", &to]).await;
+    let last = attestation(&key, level_round(LAST, 0), 0);
+    world.insist(&[1, 2, 3], &key, &last).await.signature();
+    (1..=3).for_each(|id| world.kill(id));
+    let mut files = fs::read_dir(out).unwrap();
+    files.next().unwrap().unwrap().path().display().to_string()
+}
+
+/// Recovers the keys on a new node, from level 101 on.
+async fn recover(new: &NewNode, backup: &str) -> String {
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    let first = "NetXdQprcVkpaWU=1";
+    let recover = ["cluster", "recover", "--yes", "--first-level", first];
+    new.runs(&[&recover[..], &["--watermarks", backup]].concat()).await
+}
+
+async fn status(new: &NewNode) -> Status {
+    let json = new.runs(&["cluster", "status", "--json"]).await;
+    serde_json::from_str(&json).unwrap()
+}
+
+/// Waits until this many nodes of the lost cluster may still sign.
+async fn missing(new: &NewNode, count: usize) -> Status {
+    let look = || async {
+        let status = status(new).await;
+        let found = status.old_nodes.len();
+        let fits = found == count;
+        fits.then_some(status).ok_or_else(|| format!("{found} are missing"))
+    };
+    wait_for("the nodes of the lost cluster", PATIENCE, look).await.unwrap()
+}
+
+/// Asks the old nodes for a message that the new cluster may have signed otherwise, until each of
+/// them has stopped permanently.
+async fn stop_without_a_signature(world: &mut World, mut running: Vec<u64>) {
+    let key = world.key(Curve::Ed25519);
+    let message = attestation(&key, level_round(LAST + 1, 0), 2);
+    let deadline = Instant::now() + 2 * PATIENCE;
+    while !running.is_empty() {
+        assert!(Instant::now() < deadline, "{running:?} still run");
+        let outcome = world.ask(&running, &key, &message).await;
+        assert!(!matches!(outcome, Outcome::Signed(_)), "an old node signed");
+        running.retain(|id| match world.cluster.node(*id).unwrap().check_running() {
+            Ok(()) => true,
+            Err(ended) => {
+                let ended = ended.to_string();
+                assert!(ended.contains("exit status: 66"), "{ended}");
+                false
+            }
+        });
+    }
+}
+
+#[tokio::test]
+async fn returning_nodes_of_a_lost_cluster_stop_r39() {
+    stop_and_hand_over(World::of(&[Curve::Ed25519]).await).await;
+}
+
+async fn stop_and_hand_over(mut world: World) {
+    let backup = lose(&mut world).await;
+    let keys = world.node(1).data_dir().join("keys");
+    let new = NewNode::start(11, world.dir(), &keys, &[]).await;
+    recover(&new, &backup).await;
+    let before = missing(&new, 3).await;
+    assert!(before.old_nodes.iter().all(|node| node.runs.is_none()));
+    let text = before.warnings.join("\n");
+    let forget = format!("quorate cluster forget {}", before.old_nodes[0].address);
+    assert!(text.contains(&forget), "{text}");
+
+    (1..=3).for_each(|id| world.start(id));
+    stop_without_a_signature(&mut world, vec![1, 2, 3]).await;
+    missing(&new, 0).await;
+    // They told it what they had signed.
+    let key = world.key(Curve::Ed25519);
+    let client = new.client();
+    let again = attestation(&key, level_round(LAST, 0), 1);
+    let refused = insist(&client, &world.checker, &key, &again).await;
+    assert!(matches!(refused, Outcome::Refused(..)), "{refused:?}");
+    let next = attestation(&key, level_round(LAST + 1, 0), 1);
+    let signed = insist(&client, &world.checker, &key, &next).await;
+    signed.signature();
+
+    // They stay stopped without a node that could tell them.
+    drop(new);
+    world.start(1);
+    let ended = world.cluster.node(1).unwrap().wait_ended(PATIENCE).await;
+    assert_eq!(ended.unwrap().code(), Some(66));
+}
+
+#[tokio::test]
+async fn an_old_node_asks_the_new_node_at_a_peers_address_r39() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let backup = lose(&mut world).await;
+    let keys = world.node(1).data_dir().join("keys");
+    // The new machine gets the address of the first one, and the others come back at new ones.
+    let process = configure(11, world.dir());
+    let first = world.node(1).ports().peers;
+    change_port(&process.config(), process.ports().peers, first);
+    for id in [2, 3] {
+        let free = Ports::plan(0, 1).unwrap().remove(0).peers;
+        let node = world.node(id);
+        change_port(&node.config(), node.ports().peers, free);
+    }
+    let member = process.run(&["init"]).await.unwrap();
+    let new = NewNode::start_with_keys(process, member, &keys).await;
+    recover(&new, &backup).await;
+    world.start(2);
+    world.start(3);
+    stop_without_a_signature(&mut world, vec![2, 3]).await;
+
+    // The disk of the first machine is gone.
+    let address = missing(&new, 1).await.old_nodes[0].address.clone();
+    assert_eq!(address, format!("127.0.0.1:{first}"));
+    let wrong = new.process.run(&["cluster", "forget", "n9:7101", "--yes"]);
+    let wrong = wrong.await.unwrap_err().to_string();
+    assert!(wrong.contains(&address), "{wrong}");
+    new.runs(&["cluster", "forget", &address, "--yes"]).await;
+    missing(&new, 0).await;
+}
+
+#[tokio::test]
+async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    // Without the key, the new node cannot prove that it has recovered the cluster.
+    let keys = world.dir().join("no-keys");
+    fs::create_dir(&keys).unwrap();
+    is_shown(&mut world, &keys).await;
+}
+
+/// An earlier version does not understand the order.
+#[tokio::test]
+async fn an_old_node_of_an_earlier_version_is_shown_r39() {
+    let earlier = earlier_builds().remove(0);
+    let plan = Plan { program: earlier, ..plan(&[Curve::Ed25519]) };
+    let mut world = World::create(plan, |_node| {}).await;
+    let keys = world.node(1).data_dir().join("keys");
+    is_shown(&mut world, &keys).await;
+}
+
+/// The last release has no cards, and stops for the message that it knows.
+#[tokio::test]
+async fn an_old_node_of_an_earlier_version_stops_r39() {
+    let plan = Plan { program: earlier_builds().pop().unwrap(), ..plan(&[Curve::Ed25519]) };
+    stop_and_hand_over(World::create(plan, |_node| {}).await).await;
+}
+
+#[tokio::test]
+async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let sign = async |level| {
+        let message = attestation(&key, level_round(level, 0), 0);
+        world.insist(&[1], &key, &message).await.signature();
+    };
+    sign(1).await;
+    // This waits until node 1 has applied the signature. Before that, the key is new there.
+    world.quorate(1, &["key", "list"]).await;
+    let address = format!("127.0.0.1:{}", world.node(1).ports().peers);
+    let mut card = card_at(&address).await.unwrap().1.unwrap();
+    "forged.example:7".clone_into(&mut card.address);
+    (card.cluster, card.majority) = (Some([0; 16]), [Fingerprint::default()].into());
+    let body = codec::encode(&card).unwrap();
+    let lines = || fs::read_to_string(world.node(1).log()).unwrap();
+    let before = lines().len();
+    let claims = async {
+        loop {
+            let answer = call_as_nobody(&address, RequestKind::Card, body.clone());
+            tokio::join!(answer, sleep(Duration::from_millis(100)));
+        }
+    };
+    let baker = async {
+        for level in 2..12 {
+            sign(level).await;
+            sleep(Duration::from_millis(300)).await;
+        }
+        // Another node knows it too, and names the real address.
+        let is_shown = || async {
+            let said = world.quorate(2, &["cluster", "status"]).await;
+            let fits = said.contains("the node at 127.0.0.1:7 says that it has");
+            fits.then_some(()).ok_or(said)
+        };
+        wait_for("a warning", PATIENCE, is_shown).await.unwrap();
+    };
+    tokio::select! {
+        () = claims => {}
+        () = baker => {}
+    }
+    let log = lines().split_off(before);
+    assert_eq!(log.matches("says that it has").count(), 1, "{log}");
+    assert!(!log.contains("peer connection") && !log.contains("peer port"), "{log}");
+}
+
+async fn is_shown(world: &mut World, keys: &Path) {
+    let backup = lose(world).await;
+    let new = NewNode::start(11, world.dir(), keys, &[]).await;
+    recover(&new, &backup).await;
+    world.start(1);
+    let look = || async {
+        let warnings = status(&new).await.warnings.join("\n");
+        let fits = warnings.contains("switch it off now");
+        fits.then_some(()).ok_or(warnings)
+    };
+    wait_for("a warning", PATIENCE, look).await.unwrap();
+    let first = world.cluster.node(1).unwrap();
+    assert!(first.ended().unwrap().is_none());
+}
+
+fn change_port(config: &Path, from: u16, to: u16) {
+    let text = fs::read_to_string(config).unwrap();
+    let changed = text.replace(&from.to_string(), &to.to_string());
+    assert_ne!(changed, text);
+    fs::write(config, changed).unwrap();
+}

@@ -1,0 +1,192 @@
+//! Uses a machine again, and runs commands as root.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use cli::dev::process::NodeProcess;
+use tempfile::TempDir;
+
+use crate::support::new_node::{NewNode, configure};
+use crate::support::world::{directory, quorate};
+
+/// A user who owns nothing here.
+const OTHER_USER: u32 = 65_534;
+
+fn write_password(dir: &Path) {
+    let password = dir.join("password");
+    raft_store::disk::write_atomically(&password, &[b"a password"]).unwrap();
+}
+
+/// Creates a node with a key, which does not run.
+async fn created(dir: &Path) -> NewNode {
+    let process = configure(1, dir);
+    let member = process.run(&["init"]).await.unwrap();
+    process.run(&["key", "generate", "p256"]).await.unwrap();
+    NewNode { process, member }
+}
+
+/// Runs a command, and returns its exit code and its output.
+fn run(node: &NodeProcess, command: &[&str]) -> (Option<i32>, String) {
+    let quorate =
+        Command::new(quorate()).args(command).arg("--config").arg(node.config()).stdin(Stdio::null()).output();
+    said(quorate.unwrap())
+}
+
+fn said(output: Output) -> (Option<i32>, String) {
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8(text).unwrap())
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = vec![dir.to_owned()];
+    let mut next = 0;
+    while let Some(path) = files.get(next).cloned() {
+        next += 1;
+        if path.is_dir() {
+            files.extend(fs::read_dir(&path).unwrap().map(|file| file.unwrap().path()));
+        }
+    }
+    files
+}
+
+#[tokio::test]
+async fn a_machine_gets_a_new_node_and_keeps_the_old_data() {
+    let dir = directory();
+    write_password(dir.path());
+    let mut node = created(dir.path()).await;
+    let data = node.process.data_dir();
+    let (code, text) = run(&node.process, &["init"]);
+    assert!(code == Some(66) && text.contains("`quorate init --again`"), "{text}");
+
+    node.process.start().unwrap();
+    node.runs(&["cluster", "bootstrap", "--single", &node.member]).await;
+    let (code, text) = run(&node.process, &["init", "--again"]);
+    assert!(code == Some(74) && text.contains("stop that first"), "{text}");
+    node.process.kill().unwrap();
+
+    let identity = fs::read(data.join("identity")).unwrap();
+    let again = ["init", "--again", "--join", &node.member];
+    let (code, text) = run(&node.process, &again);
+    assert!(code == Some(64) && text.contains("use `--yes`"), "a healthy node left its cluster: {text}");
+    let (code, text) = run(&node.process, &[&again[..], &["--yes"]].concat());
+    let old = data.join("old-node-1");
+    assert!(code == Some(0) && text.contains(old.to_str().unwrap()), "{text}");
+    assert!(!text.lines().any(|line| line == node.member), "{text}");
+    assert_eq!(fs::read(old.join("identity")).unwrap(), identity);
+    assert!(old.join("db").is_dir() && !old.join("keys").exists());
+    assert_eq!(fs::read_dir(data.join("keys")).unwrap().count(), 1);
+    // The old watermarks are still there for `quorate cluster recover`.
+    let old = old.to_str().unwrap();
+    let (code, text) = run(&node.process, &["watermarks", "export", "--data-dir", old]);
+    assert_eq!(code, Some(0), "{text}");
+    node.process.start().unwrap();
+    node.runs(&["status"]).await;
+}
+
+/// One of the three machines gets a wrong line, so it waits for a cluster that never starts. The first
+/// machine is the one that starts the cluster.
+#[tokio::test]
+async fn a_wrong_line_at_the_first_bootstrap_can_be_corrected() {
+    for machine in [0, 2] {
+        let dir = directory();
+        write_password(dir.path());
+        let keys = dir.path().join("keys");
+        fs::create_dir(&keys).unwrap();
+        let mut nodes = Vec::new();
+        for id in 1..=3 {
+            nodes.push(NewNode::start(id, dir.path(), &keys, &[]).await);
+        }
+        nodes.sort_by_key(|node| node.process.ports().peers);
+        let mut members: Vec<_> = nodes.iter().map(|node| node.member.clone()).collect();
+        let mut wrong = members.clone();
+        let (address, _) = members[1].split_once('#').unwrap();
+        wrong[1] = format!("{address}#sha256:{}", "0".repeat(64));
+
+        let node = &mut nodes[machine];
+        node.runs(&bootstrap(&wrong)).await;
+        let (code, text) = run(&node.process, &bootstrap(&members));
+        let fits = code == Some(1) && text.contains("`quorate init --again`");
+        assert!(fits, "{text}");
+        node.process.kill().unwrap();
+        let (code, text) = run(&node.process, &["init", "--again", "--yes"]);
+        assert_eq!(code, Some(0), "{text}");
+        let member = text.lines().find(|line| line.contains("#sha256:")).unwrap();
+        // The others need no change, except if this node has voted.
+        assert_eq!(member != node.member, machine == 0, "{text}");
+        member.clone_into(&mut members[machine]);
+        node.process.start().unwrap();
+        for node in &nodes {
+            node.runs(&bootstrap(&members)).await;
+        }
+        let ready = async || loop {
+            let text = nodes[machine].runs(&bootstrap(&members)).await;
+            if text.contains("the cluster is ready") {
+                return;
+            }
+        };
+        tokio::time::timeout(crate::support::world::PATIENCE, ready()).await.unwrap();
+    }
+}
+
+fn bootstrap(members: &[String]) -> Vec<&str> {
+    let members = members.iter().map(String::as_str);
+    ["cluster", "bootstrap"].into_iter().chain(members).collect()
+}
+
+/// In /tmp, because another user may not reach the build.
+fn public_directory() -> TempDir {
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+    dir
+}
+
+#[tokio::test]
+async fn commands_of_root_leave_no_files_of_root() {
+    if !rustix::process::geteuid().is_root() {
+        return test_kit::skip("only root can change the owner of a file");
+    }
+    let dir = public_directory();
+    write_password(dir.path());
+    let data = dir.path().join("node1/data");
+    fs::create_dir_all(&data).unwrap();
+    fs::set_permissions(&data, Permissions::from_mode(0o700)).unwrap();
+    for file in [&data, &dir.path().join("password")] {
+        chown(file, Some(OTHER_USER), Some(OTHER_USER)).unwrap();
+    }
+    // The umask may hide them from other users.
+    configure(1, dir.path());
+    for (name, mode) in [("node1", 0o755), ("node1/node.toml", 0o644)] {
+        fs::set_permissions(dir.path().join(name), Permissions::from_mode(mode)).unwrap();
+    }
+    // It may also hide the program.
+    let program = dir.path().join("quorate");
+    fs::copy(quorate(), &program).unwrap();
+    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
+    let mut node = created(dir.path()).await;
+    node.process.start().unwrap();
+    node.runs(&["cluster", "bootstrap", "--single", &node.member]).await;
+    node.runs(&["key", "generate", "ed25519"]).await;
+    for file in files(&data) {
+        // A file of the database may be gone.
+        let owner = file.symlink_metadata().map(|found| (found.uid(), found.gid()));
+        let owner = owner.unwrap_or((OTHER_USER, OTHER_USER));
+        assert_eq!(owner, (OTHER_USER, OTHER_USER), "{}", file.display());
+    }
+
+    for command in ["status", "node", "key generate p256"] {
+        let run = Command::new("setpriv")
+            .args(["--reuid=65533", "--regid=65533", "--clear-groups", "/proc/self/fd/0"])
+            .args(command.split(' '))
+            .arg("--config")
+            .arg(node.process.config())
+            // /tmp may be in memory.
+            .env("QUORATE_PARENT_PID", std::process::id().to_string())
+            .stdin(File::open(&program).unwrap())
+            .output();
+        let (code, text) = said(run.unwrap());
+        assert_ne!(code, Some(0), "{command}: {text}");
+        assert!(text.contains("belongs to another user; run this command with `sudo`"), "{command}: {text}");
+    }
+}

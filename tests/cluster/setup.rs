@@ -1,0 +1,264 @@
+//! The first conversation with Quorate, and the mistakes in it, on real nodes.
+
+mod later;
+mod second_cluster;
+mod shared_key;
+mod site;
+mod terminal;
+mod threats;
+
+use serde_json::json;
+use tezos::{Curve, SecretKey};
+
+use self::site::{SCRIPT, Site};
+use self::terminal::Terminal;
+use crate::support::stopped_node::softhsm;
+
+const GREETING: &str = "
+    This is the first of three machines that sign for your baker. On the other two,
+    run the line that appears here at the end, not this command.
+    This machine is n1 at 10.0.0.1.";
+
+const BAKER: &str = "
+    Address of your octez-node: «10.0.0.10»
+      Mainnet, level 8012341
+    Address of your baker (tz...): «$BAKER»
+      It signs with this key itself.";
+
+const SECRET: &str = "
+    Its secret key (paste it; nothing is shown): «$SECRET»
+      This is the right one.";
+
+const REQUESTS: &str = "
+    Your baker signs its requests, so that nobody else gets signatures.
+    On its machine, as its user, create a key for that:
+        octez-client gen keys quorate-requests --unencrypted
+        octez-client show address quorate-requests
+    Its public key (edpk...): «$CLIENT_KEY»
+    Only $CLIENT_HASH may ask for signatures.";
+
+const ENROLL: &str = "
+    If another signer uses this key, you get slashed. Is the old one off for good,
+    also after a reboot? (yes/no): «yes»
+    This machine signs from level 8012371, in about 3 minutes.";
+
+const INVITE: &str = "
+    Two more machines keep you baking if this one fails. Install Quorate on both,
+    and run this there:
+        quorate join * *
+    Waiting for them. You may press Ctrl-C: `quorate setup` continues here.";
+
+const BOTH: &str = "
+      n2 at 10.0.0.2 is here
+      n3 at 10.0.0.3 is here
+    Are both machines yours? They get your secret key. (yes/no):";
+
+const READY: &str = "
+    All three machines are ready, and sign from level 8012371.
+    1 of 3 nodes may fail now
+    Now connect your baker. On its machine, as root:
+        apt-get install -y haproxy
+        curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
+        systemctl restart haproxy
+    and as the user of your baker, before you start it:
+        octez-client import secret key baker \\
+          http://127.0.0.1:6732/$BAKER --force";
+
+const OTHER_SIGNER: &str = "
+      Another signer uses this key now: its last signature is 0 seconds old.
+      If that is Quorate on another machine, stop here: this machine needs the line
+      that `quorate setup` shows there. If it is your old signer, leave it on.";
+
+const INVALID: &str =
+    "quorate: this code is not valid any more. On 10.0.0.1, run `quorate invite`, and use the new line.";
+
+fn waiting(site: &Site) -> Terminal {
+    site.run(1, "setup").play(&[GREETING, BAKER, SECRET, REQUESTS, ENROLL, INVITE].concat())
+}
+
+fn join_both(site: &Site, line: &str) {
+    site.run(2, line)
+        .ends(0, "This machine is n2 at 10.0.0.2, and n1 knows it. Now run the same line on the third machine.");
+    site.run(3, line).ends(0, "This machine is n3 at 10.0.0.3, and n1 knows it. Now answer the question on n1.");
+}
+
+#[test]
+fn three_commands_make_a_cluster() {
+    let site = Site::new();
+    let setup = waiting(&site);
+    assert!(!site.signs(1, 8_012_370) && site.signs(1, 8_012_371));
+    assert_eq!(site.unsigned_status(8_012_372), "401");
+    let line = setup.line();
+    join_both(&site, &line);
+    setup.play(BOTH).play("«yes»").ends(0, READY);
+
+    site.run(1, "setup").ends(0, READY);
+    site.run(2, &line).ends(0, "This machine is n2 already. Nothing was changed.");
+    let served = site.sh(1, "curl --noproxy '*' -f http://10.0.0.3:7201/haproxy.cfg").unwrap();
+    assert!(served.contains(&site.real("server n2 10.0.0.2:6732 check port 7201")), "{served}");
+    site.write(5, "haproxy.cfg", &served);
+    let haproxy = test_kit::need("haproxy");
+    site.sh(5, &format!("{} -c -f haproxy.cfg", haproxy.display())).unwrap();
+    assert_eq!(site.sh(1, "grep -rl $SECRET ../*/data ../*/node.*"), Err(String::new()));
+    site.kill(1);
+    assert!(site.signs(2, 8_012_372));
+}
+
+#[test]
+fn only_the_question_with_the_mistake_comes_again() {
+    let site = Site::new();
+    let mistakes = "
+        Address of your octez-node: «10.0.0.11»
+          It does not answer at http://10.0.0.11:8732.
+          octez-node answers other machines only if you start it with --rpc-addr 0.0.0.0
+        Address of your octez-node: «http://10.0.0.10:8732/»
+          Mainnet, level 8012341
+        Address of your baker (tz...): «tz1KqTpEZ7yob7QbPE4Hy4Wo8fHG8LhKxZSx»
+          There is no baker with this address. Copy it again.
+        Address of your baker (tz...): «$OTHER»
+          There is no baker with this address. Copy it again.
+        Address of your baker (tz...): « \"$BAKER\" »
+          It signs with this key itself.
+        Its secret key (paste it; nothing is shown): «$OTHER_SECRET»
+          This is the key of $OTHER.
+          Your baker signs with $BAKER. Paste that one.
+          If that is not your baker, press Ctrl-C, and add --baker tz... to the command.
+        Its secret key (paste it; nothing is shown):";
+    site.run(1, "setup").play(GREETING).play(mistakes).press_ctrl_c();
+    assert_eq!(site.key_files(1), 0);
+    let setup = site.run(1, "setup").play("Your baker is $BAKER. It signs with this key itself.");
+    let setup = setup.play(SECRET).play(REQUESTS).play(ENROLL).play(INVITE);
+    let line = setup.line();
+    setup.press_ctrl_c();
+
+    let parts: Vec<_> = line.split([' ', '-']).collect();
+    let firewall = "
+        quorate: 10.0.0.9 does not answer on port 7101: Connection refused.
+        Is Quorate running there? Does its firewall let this machine in? On 10.0.0.9:
+            ufw allow proto tcp from 10.0.0.2 to any port 7101";
+    site.run(2, &line.replace(parts[1], "10.0.0.9")).ends(1, firewall);
+    site.run(2, &line.replace(parts[3], "PFAJ7"))
+        .ends(64, "quorate: there is a typing error in part 2 of the code, PFAJ7.");
+    site.run(2, &parts[..4].join(" "))
+        .ends(64, "quorate: the code has 4 parts, and this is not all of it. Copy the whole line.");
+    assert!(!site.path(2, "node.toml").exists());
+    site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
+    site.run(4, &line).ends(1, "quorate: 10.0.0.4 does not answer on port 7101: ... from 10.0.0.1 to any port 7101");
+
+    join_both(&site, &parts.join(" ").to_lowercase());
+    site.run(2, &line).ends(0, "This machine is n2 already. Nothing was changed. Now answer the question on n1.");
+    site.kill(1);
+    let setup = site.run(1, "setup").play(INVITE);
+    assert_eq!(setup.line(), line);
+    setup.play(BOTH).play("«yes»").ends(0, READY);
+}
+
+#[test]
+fn the_old_signer_runs_until_all_three_are_ready_r42() {
+    let site = Site::new();
+    site.attested(true);
+    let setup = site.run(1, "setup").play(&[GREETING, BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat());
+    join_both(&site, &setup.line());
+    let setup = setup.play(BOTH).play(
+        "«yes» n2 and n3 are ready. Now stop your baker, then the old signer for good:
+            systemctl disable --now octez-signer
+        Waiting until the chain shows no signature for a minute...",
+    );
+    assert!(!site.signs(1, 8_012_371));
+    site.attested(false);
+    setup.play(ENROLL).ends(0, READY);
+    assert_eq!([2, 3].map(|machine| site.key_files(machine)), [1, 1]);
+}
+
+#[test]
+fn setup_on_the_second_machine_enrolls_nothing() {
+    let site = Site::new();
+    let missing = site.script(1, "setup").unwrap_err();
+    assert!(missing.contains("--octez-node ADDRESS --baker tz... --secret-key-file FILE --yes"), "{missing}");
+    let line = waiting(&site).line();
+    site.attested(true);
+    let second = site.run(2, "setup --address 10.0.0.2 --name n1").play("... 10.0.0.2.");
+    second.play(&[BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat()).press_ctrl_c();
+    assert!(site.script(3, SCRIPT).unwrap_err().contains("Another signer uses this key now"));
+    site.chain("operations/0", &json!("x".repeat(2 << 20)));
+    assert!(site.script(3, SCRIPT).unwrap_err().contains("The chain cannot show another signer"));
+    assert!(!site.signs(2, 8_012_371));
+    site.until(3, "status", "not in a cluster");
+    let joins = "
+        This machine gets the name n2. Change `name` in $DIR/2/node.toml? (yes/no): «yes»
+        The old node of this machine can never return. Its data is now in
+        $DIR/2/data/old-node-1.
+        This machine is n2 at 10.0.0.2, and n1 knows it. ...";
+    site.run(2, &format!("{line} --address 10.0.0.2")).ends(0, joins);
+}
+
+#[test]
+fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
+    let mut site = Site::new();
+    let [key, companion] = [Curve::Bls12_381; 2].map(|curve| SecretKey::generate(curve).unwrap());
+    site.names.extend(
+        [("$KEY", &key), ("$COMPANION", &companion)].map(|(name, key)| (name, key.public_key().hash().to_string())),
+    );
+    site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": "$KEY" } }));
+    site.chain("$BAKER/companion_key", &json!({ "active": { "pkh": "$COMPANION" } }));
+    let names = json!([{ "name": "baker", "value": "$BAKER" }, { "name": "hot", "value": "$KEY" }]);
+    let secrets = json!([{ "name": "baker", "value": "ledger://a" }, { "name": "hot", "value": key.encrypt(b"open").unwrap().to_string() }]);
+    site.write(1, ".tezos-client/public_key_hashs", &names.to_string());
+    site.write(1, ".tezos-client/secret_keys", &secrets.to_string());
+    site.write(1, ".tezos-client/config", r#"{ "endpoint": "http://10.0.0.10:8732" }"#);
+    site.names.push(("$PASTED", companion.encrypt(b"").unwrap().to_string()));
+    let found = "
+        Your octez-node is at http://10.0.0.10:8732.
+          Mainnet, level 8012341
+        Address of your baker (tz...) [$BAKER]: «»
+          It signs with the consensus key $KEY.
+          It also needs the companion key $COMPANION.
+        The secret key of $KEY is in $DIR/1/.tezos-client. Use it? (yes/no): «yes»
+        password of the key: «open»
+          This is the right one.
+        The secret key of $COMPANION (paste it; nothing is shown): «$PASTED»
+          This is the right one.";
+    site.run(1, "setup").play(&[GREETING, found, REQUESTS, ENROLL].concat());
+    for key in [key.public_key(), companion.public_key()] {
+        assert!(!site.signs_with(key, 1, 8_012_370) && site.signs_with(key, 1, 8_012_371));
+    }
+}
+
+#[test]
+fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
+    let (mut site, Some(module)) = (Site::new(), softhsm()) else {
+        return;
+    };
+    site.names.push(("$MODULE", module.display().to_string()));
+    for machine in 1..=3 {
+        let token = "mkdir hsm; echo \"directories.tokendir = $PWD/hsm\" >hsm.conf; softhsm2-util --init-token --free --label t --so-pin 0000";
+        site.sh(machine, &format!("{token} --pin pin-{machine}")).unwrap();
+    }
+    let hsm = |pin| {
+        format!(
+            "PKCS#11 library of your HSM (or Enter for none): «$MODULE» Label of its token: «t» Its PIN (nothing is shown; Enter for none): «pin-{pin}»"
+        )
+    };
+    let setup = site.run(1, "setup").play(GREETING).play(BAKER).play("... shown): «»").play(&hsm(9));
+    setup
+        .play("... rejects the PIN. ... keys.md.")
+        .play(&hsm(1))
+        .play("The HSM does not have this key. ... shown):")
+        .press_ctrl_c();
+    let [free, locked] = ["a --copyable", "b"].map(|label| {
+        site.script(1, &format!("key generate p256 --keystore 2 --label {label}")).unwrap()[..36].to_owned()
+    });
+    site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": free } }));
+    let setup = site.run(1, "setup").play("... consensus key *").play(REQUESTS).play(ENROLL).play(INVITE);
+    for machine in [2, 3] {
+        let join = site.run(machine, &setup.line()).play("n1 signs with an HSM. Its PIN stays there.");
+        join.play(&hsm(machine)).ends(0, "This machine is ...");
+    }
+    setup.play(BOTH).ends(0, "«yes» All three ... 1 of 3 nodes may fail now ...");
+    assert_eq!(site.key_files(2), 0);
+
+    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": locked } }));
+    let stays = site.script(1, "key add --baker $OTHER --yes").unwrap_err();
+    assert!(stays.contains(&format!("n2 votes, but cannot sign with {locked}: it cannot leave this HSM")), "{stays}");
+    assert!(stays.contains("`quorate key reload`"), "{stays}");
+}

@@ -1,0 +1,227 @@
+//! Machines for `quorate setup`, which uses the usual ports. Each is a directory, and an address in a random part of
+//! the loopback network that transcripts call 10.0.0.x. A stand-in for an octez-node is at 10.0.0.10.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Instant;
+use std::{fs, thread};
+
+use cli::dev::message::consensus;
+use parking_lot::Mutex;
+use raft_store::replica::system_clock;
+use rustix::net::sockopt::socket_peercred;
+use rustix::process::{Signal, kill_process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tezos::authentication::authentication_message;
+use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
+
+use super::terminal::{Terminal, real};
+use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
+
+/// Two accounts of octez's sandbox.
+const NAMES: [(&str, &str); 4] = [
+    ("$SECRET", "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh"),
+    ("$BAKER", "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx"),
+    ("$OTHER_SECRET", "edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo"),
+    ("$OTHER", "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN"),
+];
+
+pub(super) const SCRIPT: &str =
+    "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
+
+/// The answers of the octez-node, by the end of their path.
+type Chain = Arc<Mutex<BTreeMap<String, String>>>;
+
+pub(super) struct Site {
+    dir: TempDir,
+    pub(super) names: Vec<(&'static str, String)>,
+    chain: Chain,
+    /// Signs the requests of the baker.
+    client: SecretKey,
+}
+
+impl Site {
+    pub(super) fn new() -> Self {
+        let [_, _] = ["script", "curl"].map(test_kit::need);
+        let free =
+            std::iter::repeat_with(|| getrandom::u32().unwrap().to_le_bytes()).take(100).find_map(|[a, b, ..]| {
+                let network = format!("127.{}.{b}.", a | 128);
+                Some((TcpListener::bind(format!("{network}10:8732")).ok()?, network))
+            });
+        let ((listener, network), dir, chain) = (free.unwrap(), directory(), Chain::default());
+        let answers = Arc::clone(&chain);
+        thread::spawn(move || serve(&listener, &answers));
+        let mut names = NAMES.map(|(name, real)| (name, real.to_owned())).to_vec();
+        let client = SecretKey::generate(Curve::Ed25519).unwrap();
+        names.extend([
+            ("$CLIENT_KEY", client.public_key().to_string()),
+            ("$CLIENT_HASH", client.public_key().hash().to_string()),
+            ("$CLIENT_SECRET", client.reveal().to_string()),
+            ("10.0.0.", network),
+            ("$DIR", dir.path().display().to_string()),
+        ]);
+        let site = Self { dir, names, chain, client };
+        site.chain("is_bootstrapped", &json!({ "bootstrapped": true, "sync_state": "synced" }));
+        site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": "$BAKER" } }));
+        site.chain("pending_operations", &json!({}));
+        site.attested(false);
+        for machine in 1..=5 {
+            site.write(machine, "key", "$SECRET");
+            site.write(machine, "node.log", ""); // so there is no remark about the missing service
+        }
+        site
+    }
+
+    /// Creates a cluster as a script does.
+    pub(super) fn of_three() -> Self {
+        let site = Self::new();
+        let line = site.script(1, SCRIPT).unwrap();
+        assert_eq!(line.split_whitespace().count(), 4, "{line}");
+        for machine in [2, 3] {
+            site.script(machine, line.strip_prefix("quorate ").unwrap()).unwrap();
+        }
+        site
+    }
+
+    pub(super) fn real(&self, text: &str) -> String {
+        real(&self.names, text)
+    }
+
+    pub(super) fn chain(&self, path: &str, answer: &Value) {
+        self.chain.lock().insert(self.real(path), self.real(&answer.to_string()));
+    }
+
+    /// Sets whether the blocks have an attestation of the baker.
+    pub(super) fn attested(&self, attested: bool) {
+        let key = if attested { "$BAKER" } else { "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU" };
+        self.chain(
+            "operations/0",
+            &json!([{ "contents": [{ "kind": "attestation", "metadata": { "consensus_key": key } }] }]),
+        );
+    }
+
+    pub(super) fn path(&self, machine: u8, name: &str) -> PathBuf {
+        self.dir.path().join(machine.to_string()).join(name)
+    }
+
+    pub(super) fn write(&self, machine: u8, name: &str, text: &str) {
+        let path = self.path(machine, name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        raft_store::disk::write_atomically(&path, &[self.real(text).as_bytes()]).unwrap();
+    }
+
+    pub(super) fn key_files(&self, machine: u8) -> usize {
+        fs::read_dir(self.path(machine, "data/keys")).unwrap().count()
+    }
+
+    fn shell(&self, machine: u8) -> Command {
+        let (mut shell, home) = (Command::new("sh"), self.path(machine, ""));
+        shell
+            .arg("-c")
+            .current_dir(&home)
+            .env("SOFTHSM2_CONF", home.join("hsm.conf"))
+            .env("HOME", home)
+            .env("SHELL", "/bin/sh");
+        shell
+    }
+
+    /// All these machines have one host name and the same addresses. `make test-install` has real ones.
+    fn line(machine: u8, words: &str) -> String {
+        let needs_place = (words.starts_with("setup") || words.starts_with("join")) && !words.contains("--address");
+        let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
+        format!("{} --config node.toml {} {}", quorate(), words.trim(), place.unwrap_or_default())
+    }
+
+    pub(super) fn run(&self, machine: u8, words: &str) -> Terminal {
+        Terminal::open(self.shell(machine), &Self::line(machine, words), self.names.clone())
+    }
+
+    /// Runs a command of Quorate without a terminal.
+    pub(super) fn script(&self, machine: u8, words: &str) -> Result<String, String> {
+        self.sh(machine, &Self::line(machine, words))
+    }
+
+    /// Returns the standard output of a command, or all output if it fails.
+    pub(super) fn sh(&self, machine: u8, line: &str) -> Result<String, String> {
+        let output = self.shell(machine).arg(self.real(line)).output().unwrap();
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout).unwrap()),
+            false => Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap()),
+        }
+    }
+
+    /// Repeats a command until it prints a text.
+    #[track_caller]
+    pub(super) fn until(&self, machine: u8, words: &str, text: &str) {
+        let start = Instant::now();
+        loop {
+            let (Ok(said) | Err(said)) = self.script(machine, words);
+            if said.contains(&self.real(text)) {
+                return;
+            }
+            assert!(start.elapsed() < PATIENCE, "no {text:?} in {said}");
+        }
+    }
+
+    /// Returns whether a node signs an attestation of the baker, or refuses it.
+    pub(super) fn signs(&self, address: u8, level: u32) -> bool {
+        self.signs_with(SecretKey::parse(NAMES[0].1).unwrap().public_key(), address, level)
+    }
+
+    pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
+        let (hash, at) = (key.hash(), level_round(level, 0));
+        let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, 0);
+        let signature = self.client.sign(&authentication_message(&hash, &message));
+        let request = format!(
+            "-H content-type:application/json -d '{}' 'http://10.0.0.{address}:6732/keys/{hash}?version=3&authentication={signature}'",
+            quoted(&message)
+        );
+        let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
+        let status = self.sh(1, &format!("{curl} {request}")).unwrap();
+        assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
+        status == "200"
+    }
+
+    /// Returns the status of the response to a request for the baker's key that nobody has signed.
+    pub(super) fn unsigned_status(&self, level: u32) -> String {
+        let message = consensus(Curve::Ed25519, Kind::Attestation, ChainId::MAINNET, level_round(level, 0), 0);
+        let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
+        let request = format!("--json '{}' http://10.0.0.1:6732/keys/$BAKER", quoted(&message));
+        self.sh(1, &format!("{curl} {request}")).unwrap()
+    }
+
+    pub(super) fn kill(&self, machine: u8) {
+        while let Ok(socket) = UnixStream::connect(self.path(machine, "data/admin.sock")) {
+            kill_process(socket_peercred(socket).unwrap().pid, Signal::KILL).ok();
+        }
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        (1..=5).for_each(|machine| self.kill(machine));
+    }
+}
+
+fn serve(listener: &TcpListener, chain: &Chain) {
+    for mut client in listener.incoming().flatten() {
+        let request: String =
+            BufReader::new(&client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let now = chrono::DateTime::from_timestamp(system_clock()().as_secs().cast_signed(), 0);
+        let mut chain = chain.lock().clone();
+        chain.insert(
+            "header".to_owned(),
+            json!({ "chain_id": ChainId::MAINNET, "level": 8_012_341, "timestamp": now }).to_string(),
+        );
+        let is_asked = |path: &str| [' ', '?'].iter().any(|end| request.contains(&format!("/{path}{end}")));
+        let answer = chain.iter().find(|(path, _)| is_asked(path));
+        let (status, body) = answer.map_or((500, "[]"), |(_, body)| (200, body));
+        write!(client, "HTTP/1.0 {status} \r\n\r\n{body}").ok();
+    }
+}

@@ -1,0 +1,102 @@
+//! The files for Docker Compose and Kubernetes in `deploy/`, without containers. `make test-compose`
+//! runs the first one.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use node::config::Config;
+use serde_json::Value;
+use tezos::Curve;
+
+use crate::support::world::{World, directory};
+
+/// Checks both files like Docker Compose and Kubernetes, and prints their content as JSON.
+const VALIDATE: &str = "
+import json, sys, compose_spec, kubernetes_validate, yaml
+compose, kubernetes = (open(f'{sys.argv[1]}/{name}.yaml').read() for name in ('compose', 'kubernetes'))
+compose = compose_spec.PyOptions(apply_merge=True).from_yaml(compose)
+compose.validate()
+kubernetes = list(yaml.safe_load_all(kubernetes))
+for resource in kubernetes:
+    kubernetes_validate.validate(resource, kubernetes_validate.latest_version(), strict=True)
+print(json.dumps([compose.to_dict(), kubernetes]))
+";
+
+/// Runs a program, and returns its output.
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the resources in `compose.yaml` and `kubernetes.yaml`, after checking them.
+fn validated(deploy: &Path) -> (Value, Value) {
+    let packages = ["compose-spec==0.2.1", "kubernetes-validate==1.37.0"];
+    let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("-"));
+    if !installed.exists() {
+        let new = installed.with_extension("new");
+        let mut pip = test_kit::command("python3");
+        pip.args(["-m", "pip", "install", "--quiet", "--upgrade", "--target"]);
+        test_kit::download("two validators from PyPI", pip.arg(&new).args(packages));
+        fs::rename(new, &installed).unwrap();
+    }
+    let mut python = Command::new("python3");
+    python.env("PYTHONPATH", installed);
+    let json = run(python.args(["-c", VALIDATE]).arg(deploy));
+    serde_json::from_str(&json).unwrap()
+}
+
+#[tokio::test]
+async fn the_container_files_are_valid_and_fit_the_node() {
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
+    let (compose, kubernetes) = validated(&deploy);
+    let dir = directory();
+    let services = &compose["services"];
+    let pod = &kubernetes[0]["spec"]["template"]["spec"];
+
+    for script in [&services["n1"]["command"][0], &pod["initContainers"][0]["args"][0]] {
+        let script = script.as_str().unwrap().replace("$$", "$");
+        let writes = script.split_inclusive("\nEND\n").next().unwrap();
+        let file = dir.path().join("node.toml");
+        let writes = writes.replace("/etc/quorate/node.toml", &file.display().to_string());
+        run(Command::new("sh").args(["-euc", &writes]).env("HOSTNAME", "n1"));
+        let config = Config::load(&file).unwrap();
+        let ports = (config.signer.listen.port(), config.ops_listen.port());
+        assert_eq!(ports, (6732, 7201));
+    }
+
+    let text = fs::read_to_string(deploy.join("kubernetes.yaml")).unwrap();
+    for port in text.split("port: ").skip(1) {
+        let known = ["6732", "7101", "7201"];
+        assert!(known.iter().any(|known| port.starts_with(known)), "{port}");
+    }
+    let image = fs::read_to_string(deploy.join("Containerfile")).unwrap();
+    let user = &pod["securityContext"]["runAsUser"];
+    assert!(image.contains(&format!("USER {user}:{user}\n")), "{user}");
+
+    // HAProxy gets deploy/haproxy.cfg with other addresses.
+    let sed = services["haproxy"]["command"][2].as_str().unwrap();
+    let sed = sed.split(" /haproxy.cfg").next().unwrap();
+    let haproxy = run(Command::new("sh").args(["-c", &format!("{sed} haproxy.cfg")]).current_dir(&deploy));
+    assert!(haproxy.contains("bind :6732\n"), "{haproxy}");
+    for node in ["n1", "n2", "n3"] {
+        let address = services[node]["networks"]["default"]["ipv4_address"].as_str();
+        let server = format!("server {node} {}:6732 check port 7201\n", address.unwrap());
+        assert!(haproxy.contains(&server), "{haproxy}");
+    }
+
+    let prometheus = compose["configs"]["prometheus"]["content"].as_str().unwrap();
+    fs::write(dir.path().join("prometheus.yml"), prometheus).unwrap();
+    fs::copy(deploy.join("quorate.rules.yaml"), dir.path().join("quorate.rules.yaml")).unwrap();
+    run(test_kit::command("promtool").args(["check", "config", "prometheus.yml"]).current_dir(&dir));
+
+    let world = World::of(&[Curve::Ed25519]).await;
+    for probe in ["readinessProbe", "livenessProbe"] {
+        let probe = &pod["containers"][0][probe]["httpGet"];
+        assert_eq!(probe["port"], 7201);
+        let url = format!("{}{}", world.node(1).ops_url(), probe["path"].as_str().unwrap());
+        let answer = node::http_client::builder().build().unwrap().get(&url).send().await;
+        assert!(answer.unwrap().status().is_success(), "{url}");
+    }
+}

@@ -1,0 +1,173 @@
+//! Nodes that start before everything that they need is there, on a machine with systemd.
+
+use std::time::Instant;
+
+use cli::dev::deadline::wait_for;
+use raft_store::data_dir::DataDir;
+use raft_store::identity::ClusterState;
+
+use crate::support::machine::Machine;
+use crate::support::world::PATIENCE;
+
+/// Each file is on a separate volume.
+const NODE: &str = r#"
+data_dir = "/var/lib/quorate"
+audit_file = "/var/log/quorate/audit.jsonl"
+rollback_guard_file = "/mnt/second/guard"
+[peers]
+listen = "10.77.0.1:7101"
+address = "n1.example.net:7101"
+[[keystore]]
+backend = "file"
+dir = "/mnt/keys/files"
+password_file = "/mnt/keys/password"
+"#;
+
+/// Mounts `/volumes/$1` on a directory, as the operator's `fstab` or a late disk does.
+const MOUNT: &str = "mount() { install -d -o quorate -g quorate -m 700 /volumes/$1; mkdir -p $2; command mount --bind /volumes/$1 $2; }\n";
+
+impl Machine {
+    /// Waits until `systemctl status quorate` shows a text.
+    async fn shows(&self, text: &str) {
+        let shown = wait_for(text, PATIENCE, async || {
+            let status = self.run("systemctl show --property=ActiveState,StatusText quorate");
+            match status.contains("ActiveState=active") && status.contains(text) {
+                true => Ok(()),
+                false => Err(status),
+            }
+        });
+        if let Err(error) = shown.await {
+            panic!("{error}\n{}", self.run("journalctl -u quorate"));
+        }
+    }
+
+    /// Waits until systemd has given up on the node, because it ended with this exit code.
+    async fn stays_off(&self, code: u8) {
+        let properties = "--property=ExecMainStatus,ActiveState,SubState";
+        // Before the next start, the state would be `activating`.
+        let expected = format!("ExecMainStatus={code}\nActiveState=failed\nSubState=failed");
+        let stopped = async || {
+            let state = self.run(&format!("systemctl show {properties} quorate"));
+            (state == expected).then_some(()).ok_or(state)
+        };
+        wait_for("the node to stay off", PATIENCE, stopped).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_node_starts_alone_after_a_power_cut() {
+    let Some(mut machine) = Machine::new(NODE) else {
+        return;
+    };
+    let settings = "[Service]\nReadWritePaths=-/mnt/second\n";
+    machine.write("etc/systemd/system/quorate.service.d/test.conf", settings);
+    machine.boot("basic.target").await;
+    machine.run(&format!(
+        "{MOUNT}mount data /var/lib/quorate; mount logs /var/log/quorate; mount second /mnt/second
+        mount keys /mnt/keys; echo secret >/mnt/keys/password; mkdir -m 700 /mnt/keys/files
+        chown -R quorate /mnt/keys; chmod 600 /mnt/keys/password
+        ip address add 10.77.0.1/32 dev lo"
+    ));
+    let member = machine.quorate("init").await;
+    let key = machine.quorate("key generate ed25519").await;
+    let key = key.split_whitespace().next().unwrap();
+    machine.run("systemctl start quorate");
+    let bootstrap = format!("cluster bootstrap --single {member}");
+    machine.quorate(&bootstrap).await;
+    let enroll = format!("key enroll {key} --chain NetXdQprcVkpaWU=1000 --yes");
+    machine.quorate(&enroll).await;
+    let can_sign = "cluster status | grep '1 of 1'";
+    machine.quorate(can_sign).await;
+    machine.power_off();
+
+    machine.boot("quorate.service").await;
+    let steps = [
+        ("/var/lib/quorate: ", "mount data /var/lib/quorate"),
+        ("/mnt/second/guard", "mount second /mnt/second"),
+        ("10.77.0.1", "ip address add 10.77.0.1/32 dev lo"),
+        ("/mnt/keys/", "mount keys /mnt/keys"),
+    ];
+    for (missing, arrives) in steps {
+        machine.shows(missing).await;
+        machine.run(&format!("{MOUNT}{arrives}"));
+    }
+    machine.quorate(can_sign).await;
+    let restarts = machine.run("systemctl show --property=NRestarts quorate");
+    assert_eq!(restarts, "NRestarts=0");
+    // The log names each missing thing once.
+    let log = machine.run("journalctl -u quorate -o cat");
+    assert_eq!(log.matches("waiting to start").count(), 3, "{log}");
+    // Until now, the audit file was below its volume.
+    machine.run(&format!("{MOUNT}mount logs /var/log/quorate"));
+    let reopened = async || machine.try_run("journalctl -u quorate | grep 'reopened the audit file'");
+    wait_for("the audit file", PATIENCE, reopened).await.unwrap();
+}
+
+#[tokio::test]
+async fn systemd_leaves_only_nodes_off_that_must_not_run() {
+    let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n[[keystore]]\nbackend = \"file\"\n\
+                password_credential = \"keys\"\n";
+    let Some(mut machine) = Machine::new(node) else {
+        return;
+    };
+    let settings = "[Service]\nExecStopPost=\nLoadCredential=keys:/mnt/keys/password\n";
+    machine.write("etc/systemd/system/quorate.service.d/test.conf", settings);
+    machine.boot("basic.target").await;
+    machine.run(&format!("{MOUNT}mount node /var/lib/quorate"));
+    machine.quorate("init").await;
+
+    // systemd gives up after 5 starts in 10 seconds, unless the unit says otherwise.
+    machine.run("systemctl start quorate || true");
+    let restarts = async || {
+        let restarts = machine.run("systemctl show --property=NRestarts --value quorate");
+        let restarts: u32 = restarts.parse().unwrap();
+        (restarts > 10).then_some(()).ok_or_else(|| restarts.to_string())
+    };
+    wait_for("more than 10 restarts", PATIENCE, restarts).await.unwrap();
+    machine.run("mkdir /mnt/keys; echo secret >/mnt/keys/password");
+    machine.shows("").await;
+    let generate = "systemd-run --quiet --pipe --wait --uid=quorate \
+                    --property=LoadCredential=keys:/mnt/keys/password quorate key generate ed25519";
+    machine.run(generate);
+
+    let causes = [
+        (64, "echo nonsense = 1 >>/etc/quorate/node.toml", "sed -i '$ d' /etc/quorate/node.toml"),
+        (65, "mv /var/lib/quorate/boot /mnt/", "mv /mnt/boot /var/lib/quorate/"),
+        (77, "echo wrong >/mnt/keys/password", "echo secret >/mnt/keys/password"),
+    ];
+    for (code, cause, remedy) in causes {
+        machine.run(&format!("{cause}; systemctl restart quorate || true"));
+        machine.stays_off(code).await;
+        machine.run(&format!("{remedy}; systemctl start quorate"));
+        machine.shows("").await;
+    }
+    machine.run("systemctl stop quorate");
+    let data_dir = DataDir::open(&machine.volume("node"), None).unwrap();
+    data_dir.retire(ClusterState::Removed).unwrap();
+    drop(data_dir);
+    machine.run("chown -R quorate /volumes/node; systemctl start quorate || true");
+    machine.stays_off(66).await;
+}
+
+#[tokio::test]
+async fn systemd_waits_after_an_error_but_not_after_a_kill() {
+    let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n";
+    let Some(mut machine) = Machine::new(node) else {
+        return;
+    };
+    machine.boot("basic.target").await;
+    machine.run(&format!("{MOUNT}mount node /var/lib/quorate"));
+    machine.quorate("init").await;
+    machine.run("systemctl start quorate");
+    let pid = || machine.run("systemctl show --property=MainPID --value quorate");
+    for (signal, waits) in [("KILL", false), ("ABRT", true)] {
+        let (before, ended) = (pid(), Instant::now());
+        machine.run(&format!("kill -{signal} {before}"));
+        let restarted = async || {
+            let is_new = ![before.as_str(), "0"].contains(&pid().as_str());
+            is_new.then_some(()).ok_or_else(String::new)
+        };
+        wait_for("a restart", PATIENCE, restarted).await.unwrap();
+        assert_eq!(ended.elapsed().as_secs() >= 5, waits, "{signal}");
+    }
+}

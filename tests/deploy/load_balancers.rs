@@ -1,0 +1,389 @@
+//! The load balancer configurations in `deploy/`, with real load balancers and nodes.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::ports::Ports;
+use client::{Client, Options};
+use futures_util::future::join_all;
+use reqwest::StatusCode;
+use rustix::process::Signal;
+use test_kit::command;
+use tezos::Curve;
+use tokio::io::{AsyncBufReadExt as _, BufReader, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use crate::support::raw;
+use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, level_round, more, post, rounds};
+
+/// How often the leader is killed.
+const KILLS: usize = 3;
+
+/// How long the body of a request comes after its headers.
+const BODY_DELAY: Duration = Duration::from_millis(100);
+
+/// A load balancer in front of the nodes of a test.
+struct LoadBalancer {
+    _process: Process,
+    port: u16,
+    url: String,
+}
+
+impl LoadBalancer {
+    /// Starts `program` in front of all nodes, and waits until one of them answers.
+    async fn ready(world: &World, program: &str) -> Self {
+        let balancer = Self::start(world, program, &addresses(world), None).await;
+        balancer.reaches_a_node().await;
+        balancer
+    }
+
+    /// Starts `program` with a configuration from `deploy/`, after replacing its addresses. Waits until
+    /// it answers.
+    async fn start(world: &World, program: &str, nodes: &[String], dns: Option<u16>) -> Self {
+        let port = Ports::plan(0, 1).unwrap().remove(0).signer;
+        let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
+        let (file, dns_setting, arguments): (_, _, &[&str]) = match program {
+            "haproxy" => ("haproxy.cfg", "parse-resolv-conf", &["-db", "-f"]),
+            _ => ("nginx.conf", "resolver 127.0.0.53", &["-e", "stderr", "-c"]),
+        };
+        let mut text = fs::read_to_string(deploy.join(file)).unwrap();
+        let mut replace = |from: &str, to: &str| {
+            assert!(text.contains(from), "{file} has no {from:?}");
+            text = text.replace(from, to);
+        };
+        for (id, node) in (1..).zip(nodes) {
+            replace(&format!("10.0.0.{id}:6732"), node);
+        }
+        replace(":6732", &format!(":{port}"));
+        if let Some(dns) = dns {
+            let server = match program {
+                "haproxy" => format!("nameserver test 127.0.0.1:{dns}"),
+                _ => format!("resolver 127.0.0.1:{dns}"),
+            };
+            replace(dns_setting, &server);
+        }
+        if program == "haproxy" {
+            replace("    user haproxy\n    group haproxy\n", "");
+            for (id, node) in (1..).zip(nodes) {
+                let ops = world.node(id).ports().ops;
+                replace(&format!("{node} check port 7201"), &format!("{node} check port {ops}"));
+            }
+        } else {
+            // Debian's nginx.conf includes this file in the same way.
+            let dir = world.dir().display();
+            text = format!(
+                "pid {dir}/nginx.pid;\ndaemon off;\nmaster_process off;\nevents {{}}\nhttp {{\naccess_log off;\n\
+                 client_body_temp_path {dir}/body;\nproxy_temp_path {dir}/proxy;\nfastcgi_temp_path {dir}/fastcgi;\n\
+                 uwsgi_temp_path {dir}/uwsgi;\nscgi_temp_path {dir}/scgi;\n{text}}}\n"
+            );
+        }
+        let config: PathBuf = world.dir().join(file);
+        fs::write(&config, text).unwrap();
+        let log = File::create(config.with_extension("log")).unwrap();
+        let mut command = command(program);
+        let process = command.args(arguments).arg(&config).stdout(log).spawn();
+        let balancer = Self { _process: Process(process.unwrap()), port, url: format!("http://127.0.0.1:{port}") };
+        let answers = || async { balancer.get().await.map(drop) };
+        wait_for("the load balancer", PATIENCE, answers).await.unwrap();
+        balancer
+    }
+
+    /// Sends a request that any node can answer. Returns the status.
+    async fn get(&self) -> Result<StatusCode, String> {
+        let http = node::http_client::builder().timeout(PATIENCE);
+        let request = http.build().unwrap().get(format!("{}/authorized_keys", self.url));
+        let answer = request.send().await.map_err(|error| error.to_string())?;
+        Ok(answer.status())
+    }
+
+    async fn reaches_a_node(&self) {
+        let reached = || async {
+            match self.get().await? {
+                StatusCode::OK => Ok(()),
+                status => Err(status.to_string()),
+            }
+        };
+        wait_for("a node", PATIENCE, reached).await.unwrap();
+    }
+
+    /// Returns a client that waits longer than the load balancer, so no answer is missed.
+    fn client(&self) -> Client {
+        let options = Options { response_timeout: PATIENCE, ..Options::default() };
+        Client::new(vec![self.url.parse().unwrap()], options).unwrap()
+    }
+}
+
+/// A program that ends with the test.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let stopped = self.0.kill().and_then(|()| self.0.wait());
+        stopped.unwrap();
+    }
+}
+
+/// Returns where the nodes serve bakers.
+fn addresses(world: &World) -> Vec<String> {
+    let address = |id| format!("127.0.0.1:{}", world.port(id));
+    (1..=3).map(address).collect()
+}
+
+/// What the bakers count.
+#[derive(Debug, Default)]
+struct Counts {
+    requests: AtomicUsize,
+    signed: AtomicUsize,
+    /// The longest request since this was last read.
+    longest_ms: AtomicU64,
+    stop: AtomicBool,
+}
+
+impl Counts {
+    fn take_longest_ms(&self) -> u64 {
+        self.longest_ms.swap(0, Ordering::Relaxed)
+    }
+}
+
+/// Two bakers with the same key ask for different attestations in each round. The load balancer must
+/// get a decision for every request.
+async fn no_request_is_lost(program: &str) {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let balancer = LoadBalancer::ready(&world, program).await;
+    let key = world.key(Curve::Ed25519);
+    let counts = Arc::<Counts>::default();
+    let bakers = (1..=2).map(|baker| {
+        let (client, key, counts) = (balancer.client(), key.clone(), Arc::clone(&counts));
+        let checker = Arc::clone(&world.checker);
+        tokio::spawn(async move {
+            for at in rounds(5) {
+                if counts.stop.load(Ordering::Relaxed) {
+                    return;
+                }
+                let started = Instant::now();
+                let reply = ask(&client, &checker, &key, &attestation(&key, at, baker)).await;
+                match reply {
+                    Outcome::Signed(_) => counts.signed.fetch_add(1, Ordering::Relaxed),
+                    Outcome::Refused(409, _) => 0,
+                    lost => panic!("{at}: {lost:?}"),
+                };
+                counts.requests.fetch_add(1, Ordering::Relaxed);
+                let took_ms = started.elapsed().as_millis().try_into().unwrap();
+                counts.longest_ms.fetch_max(took_ms, Ordering::Relaxed);
+            }
+        })
+    });
+    let bakers: Vec<_> = bakers.collect();
+
+    more(&counts.signed, 50).await;
+    counts.take_longest_ms();
+    for _ in 0..KILLS {
+        let leader = world.leader().await;
+        world.kill(leader);
+        more(&counts.signed, 50).await;
+        world.start(leader);
+        world.ready().await;
+    }
+    let killed_ms = counts.take_longest_ms();
+    for id in 1..=3 {
+        let node = world.cluster.node(id).unwrap();
+        node.signal(Signal::TERM).unwrap();
+        node.wait_ended(PATIENCE).await.unwrap();
+        world.start(id);
+        world.ready().await;
+        more(&counts.signed, 50).await;
+    }
+    let restarted_ms = counts.take_longest_ms();
+    counts.stop.store(true, Ordering::Relaxed);
+    for baker in bakers {
+        baker.await.unwrap();
+    }
+    println!(
+        "{program}: {} requests, none lost. The longest took {killed_ms} ms while the leader was killed {KILLS} \
+         times, and {restarted_ms} ms while each node was restarted",
+        counts.requests.load(Ordering::Relaxed)
+    );
+}
+
+#[tokio::test]
+async fn haproxy_loses_no_request() {
+    no_request_is_lost("haproxy").await;
+}
+
+#[tokio::test]
+async fn nginx_loses_no_request() {
+    no_request_is_lost("nginx").await;
+}
+
+/// Passes connections on to a node, and ends them while it is cut. Returns its address.
+async fn cable(node: String, is_cut: watch::Receiver<bool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let (mut node, mut is_cut) = (TcpStream::connect(&node).await.unwrap(), is_cut.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = is_cut.wait_for(|is_cut| *is_cut) => {}
+                    _ = copy_bidirectional(&mut client, &mut node) => {}
+                }
+            });
+        }
+    });
+    address
+}
+
+async fn the_next_request_works_after_all_nodes_failed(program: &str) {
+    let (world, cut) = (World::of(&[Curve::Ed25519]).await, watch::Sender::new(false));
+    let cables = addresses(&world).into_iter();
+    let cables = join_all(cables.map(|node| cable(node, cut.subscribe()))).await;
+    let balancer = LoadBalancer::start(&world, program, &cables, None).await;
+    balancer.reaches_a_node().await;
+    cut.send_replace(true);
+    // nginx does not count the last try of a request as a failure.
+    for _ in 0..3 {
+        assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
+    }
+    cut.send_replace(false);
+    assert_eq!(balancer.get().await, Ok(StatusCode::OK));
+}
+
+#[tokio::test]
+async fn haproxy_never_gives_up_on_all_nodes() {
+    the_next_request_works_after_all_nodes_failed("haproxy").await;
+}
+
+#[tokio::test]
+async fn nginx_never_gives_up_on_all_nodes() {
+    the_next_request_works_after_all_nodes_failed("nginx").await;
+}
+
+/// octez repeats a request only after 502.
+async fn the_answer_is_502_while_all_nodes_hang(program: &str) {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let balancer = LoadBalancer::ready(&world, program).await;
+    (1..=3).for_each(|id| world.node(id).signal(Signal::STOP).unwrap());
+    // A thread of a node may answer once more before it stops.
+    let fails = async || match balancer.get().await? {
+        StatusCode::OK => Err("a node answers".to_owned()),
+        status => Ok(status),
+    };
+    let status = wait_for("a failure", PATIENCE, fails).await.unwrap();
+    assert_eq!(status, StatusCode::BAD_GATEWAY);
+}
+
+#[tokio::test]
+async fn haproxy_answers_502_while_all_nodes_hang() {
+    the_answer_is_502_while_all_nodes_hang("haproxy").await;
+}
+
+#[tokio::test]
+async fn nginx_answers_502_while_all_nodes_hang() {
+    the_answer_is_502_while_all_nodes_hang("nginx").await;
+}
+
+/// Accepts requests like a node, and ends each connection after the headers, like a node that
+/// crashes. Returns its address and the headers of all POST requests, in lower case.
+async fn crashing_node() -> (String, mpsc::UnboundedReceiver<Vec<String>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (sender, requests) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Ok((connection, _)) = listener.accept().await {
+            let mut lines = BufReader::new(connection).lines();
+            let mut headers = Vec::new();
+            while let Ok(Some(line)) = lines.next_line().await
+                && !line.is_empty()
+            {
+                headers.push(line.to_lowercase());
+            }
+            let is_post = headers.first().is_some_and(|line| line.starts_with("post"));
+            if is_post && sender.send(headers).is_err() {
+                return;
+            }
+        }
+    });
+    (address, requests)
+}
+
+/// octez sends the headers of a request first, then its body. The first node crashes in between, or
+/// when it has both.
+async fn a_request_with_a_late_body_is_repeated(program: &str) {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let (crashing, mut received) = crashing_node().await;
+    let mut nodes = addresses(&world);
+    *nodes.first_mut().unwrap() = crashing;
+    let balancer = LoadBalancer::start(&world, program, &nodes, None).await;
+    balancer.reaches_a_node().await;
+    let key = world.key(Curve::Ed25519);
+    let message = attestation(&key, level_round(5, 0), 1);
+    // The second one is almost as long as nodes allow. They refuse it, because it says nothing.
+    for (message, status) in [(message, 200), (vec![0; 65_000], 400)] {
+        let request = post(&key, &message);
+        let body = request.windows(4).position(|end| end == b"\r\n\r\n");
+        let (headers, body) = request.split_at(body.unwrap() + 4);
+        let deadline = Deadline::after(PATIENCE);
+        // nginx leaves a node out for a second after each failure.
+        let headers = loop {
+            let mut sent = raw::send(balancer.port, headers).await;
+            let early = timeout(BODY_DELAY, received.recv()).await;
+            sent.write(body).await;
+            let answer = sent.answer().await.unwrap();
+            assert_eq!(answer.status, status, "{answer:?}");
+            if let Some(headers) = early.ok().flatten().or_else(|| received.try_recv().ok()) {
+                break headers;
+            }
+            assert!(!deadline.passed(), "the first node got no request");
+        };
+        let client = "x-forwarded-for: 127.0.0.1".to_owned();
+        assert!(headers.contains(&client), "{headers:?}");
+    }
+}
+
+#[tokio::test]
+async fn haproxy_repeats_a_request_with_a_late_body() {
+    a_request_with_a_late_body_is_repeated("haproxy").await;
+}
+
+#[tokio::test]
+async fn nginx_repeats_a_request_with_a_late_body() {
+    a_request_with_a_late_body_is_repeated("nginx").await;
+}
+
+/// After a power cut, the load balancer may start before the DNS server.
+async fn late_names_are_found(program: &str) {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let port = Ports::plan(0, 1).unwrap().remove(0).signer;
+    let silent = UdpSocket::bind(("127.0.0.1", port)).await.unwrap();
+    let name = |id| format!("n{id}.quorate.test:{}", world.port(id));
+    let nodes: Vec<_> = (1..=3).map(name).collect();
+    let balancer = LoadBalancer::start(&world, program, &nodes, Some(port)).await;
+    assert_eq!(balancer.get().await, Ok(StatusCode::BAD_GATEWAY));
+    drop(silent);
+    let dns = command("dnsmasq")
+        .args(["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"])
+        .args(["--bind-interfaces", "--listen-address=127.0.0.1"])
+        .arg("--address=/quorate.test/127.0.0.1")
+        .arg(format!("--port={port}"))
+        .spawn();
+    let _dns = Process(dns.unwrap());
+    balancer.reaches_a_node().await;
+}
+
+#[tokio::test]
+async fn haproxy_finds_nodes_when_dns_starts_late() {
+    late_names_are_found("haproxy").await;
+}
+
+#[tokio::test]
+async fn nginx_finds_nodes_when_dns_starts_late() {
+    late_names_are_found("nginx").await;
+}

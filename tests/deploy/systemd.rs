@@ -1,0 +1,128 @@
+//! The systemd units in `deploy/`, and what a node reports to systemd.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+
+use cli::dev::deadline::wait_for;
+use cli::dev::process::NodeProcess;
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::support::new_node::configure;
+use crate::support::world::{PATIENCE, directory, quorate};
+
+/// The worst result of `systemd-analyze security` that we accept, times ten.
+const EXPOSURE_MAX: &str = "--threshold=20";
+
+#[test]
+fn systemd_accepts_the_units_and_their_sandbox() {
+    let dir = directory();
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
+    let mut units = Vec::new();
+    for name in ["quorate.service", "quorate-backup.service", "quorate-backup.timer"] {
+        let text = fs::read_to_string(deploy.join(name)).unwrap();
+        // systemd checks that the program exists, and the manual page.
+        let text = text.replace("/usr/bin/quorate", quorate());
+        let text = text.replace("Documentation=man:", "#");
+        let unit = dir.path().join(name);
+        fs::write(&unit, text).unwrap();
+        units.push(unit);
+    }
+    let verified = test_kit::command("systemd-analyze").arg("verify").args(&units).output();
+    let verified = verified.unwrap();
+    let errors = String::from_utf8_lossy(&verified.stderr);
+    assert!(verified.status.success() && errors.is_empty(), "{errors}");
+    let security = test_kit::command("systemd-analyze")
+        .args(["security", "--offline=true", EXPOSURE_MAX])
+        .arg(units.first().unwrap())
+        .output()
+        .unwrap();
+    assert!(security.status.success(), "{security:?}");
+}
+
+/// A node whose start and end are reported to this socket.
+struct Reported {
+    _dir: TempDir,
+    systemd: UnixDatagram,
+    node: NodeProcess,
+}
+
+impl Reported {
+    async fn new() -> Self {
+        let dir = directory();
+        let password = dir.path().join("password");
+        fs::write(&password, "a password").unwrap();
+        fs::set_permissions(password, fs::Permissions::from_mode(0o600)).unwrap();
+        let socket = dir.path().join("notify");
+        let mut node = configure(1, dir.path());
+        node.run(&["init"]).await.unwrap();
+        node.env("NOTIFY_SOCKET", socket.display().to_string());
+        node.env("WATCHDOG_USEC", "400000");
+        Self { systemd: UnixDatagram::bind(&socket).unwrap(), node, _dir: dir }
+    }
+
+    /// Waits until the node serves commands.
+    async fn responds(&self) {
+        let run = async || self.node.run(&["status"]).await.map_err(|error| error.to_string());
+        wait_for("the node to respond", PATIENCE, run).await.unwrap();
+    }
+
+    /// Waits for a report with this text.
+    fn wait_until(&self, text: &str) {
+        self.systemd.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut message = [0; 4096];
+        loop {
+            let length = self.systemd.recv(&mut message).unwrap();
+            let report = String::from_utf8_lossy(message.get(..length).unwrap());
+            if report.contains(text) {
+                return;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_node_reports_its_start_and_its_end_to_systemd() {
+    let mut reported = Reported::new().await;
+    reported.node.start().unwrap();
+    reported.wait_until("READY=1");
+    // `systemctl reload`, without an audit file.
+    reported.node.signal(Signal::HUP).unwrap();
+    reported.wait_until("WATCHDOG=1");
+    reported.wait_until("WATCHDOG=1");
+    reported.node.signal(Signal::TERM).unwrap();
+    reported.wait_until("STOPPING=1");
+    let ended = reported.node.wait_ended(PATIENCE).await.unwrap();
+    assert!(ended.success());
+}
+
+#[tokio::test]
+async fn a_node_waits_for_its_port_and_reports_why() {
+    let mut reported = Reported::new().await;
+    let port = reported.node.ports().ops;
+    let taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    reported.node.start().unwrap();
+    reported.wait_until(&format!("STATUS=cannot listen on 127.0.0.1:{port}"));
+    // `systemctl reload` must not end a node that waits.
+    reported.node.signal(Signal::HUP).unwrap();
+    reported.wait_until("WATCHDOG=1\nSTATUS=cannot listen");
+    drop(taken);
+    reported.responds().await;
+}
+
+#[tokio::test]
+async fn a_node_works_while_systemd_hangs() {
+    let mut reported = Reported::new().await;
+    let full = UnixDatagram::unbound().unwrap();
+    full.set_nonblocking(true).unwrap();
+    let address = reported.systemd.local_addr().unwrap();
+    while full.send_to_addr(b"full", &address).is_ok() {}
+    reported.node.start().unwrap();
+    reported.responds().await;
+    reported.node.signal(Signal::TERM).unwrap();
+    let ended = reported.node.wait_ended(PATIENCE).await.unwrap();
+    assert!(ended.success());
+}

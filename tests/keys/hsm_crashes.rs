@@ -1,0 +1,219 @@
+//! P2 with tokens, which make a different signature each time. The leader dies at each point of a
+//! request, and the baker repeats it. Then the baker gets a signature, and only one signature of
+//! the message is released.
+
+use cli::dev::deadline::wait_for;
+use rustix::process::Signal;
+use shim_faults::{FaultAction, FaultRule};
+use tezos::{Kind, LevelRound, PublicKey};
+
+use crate::support::raw;
+use crate::support::shimmed::{CURVES, Shimmed};
+use crate::support::world::{CHAIN, PATIENCE, World, attestation, post};
+
+/// Where the leader is when it dies.
+#[derive(Clone, Copy, Debug)]
+enum Point {
+    /// The grant is committed, and the token has the request but has not signed.
+    BeforeTheToken,
+    /// The token has signed, but the node does not have the signature yet.
+    AfterTheToken,
+    /// The node has the signature, but there is no majority to record it.
+    BeforeRecord,
+    /// The signature is recorded, but the baker has not read it.
+    AfterRecord,
+}
+
+const POINTS: [Point; 4] = [Point::BeforeTheToken, Point::AfterTheToken, Point::BeforeRecord, Point::AfterRecord];
+
+#[tokio::test]
+async fn one_signature_is_released_wherever_the_leader_dies_r31() {
+    let mut shimmed = Shimmed::everywhere(&CURVES).await;
+    every_point(&mut shimmed).await;
+}
+
+/// While keys move from files to tokens: two nodes have them in tokens, one still in files.
+#[tokio::test]
+async fn one_signature_is_released_with_tokens_and_key_files_r31() {
+    let mut shimmed = Shimmed::with(&[1, 2], &CURVES, "recorded", "").await;
+    every_point(&mut shimmed).await;
+}
+
+/// The arguments that set a key to `deterministic` signatures.
+fn deterministic(hash: &str) -> [&str; 6] {
+    ["key", "edit", hash, "--signatures", "deterministic", "--yes"]
+}
+
+/// A token would sign a retry differently. So a key in the token of any node cannot be
+/// `deterministic`, whichever node runs the command.
+#[tokio::test]
+async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
+    let shimmed = Shimmed::with(&[1], &CURVES, "recorded", "").await;
+    let world = &shimmed.world;
+    for curve in CURVES {
+        let key = world.key(curve);
+        let (hash, public_key) = (key.hash().to_string(), key.to_string());
+        let enroll = ["key", "enroll", &public_key, "--signatures", "deterministic"];
+        let enroll = [&enroll[..], &["--any-chain-from", "0", "--yes"]].concat();
+        for asked in [1, 2] {
+            for words in [&deterministic(&hash)[..], &enroll] {
+                let (done, said) = world.said(asked, words).await;
+                assert!(!done && said.contains("node 1 has"), "{said}");
+                assert!(said.contains("--signatures recorded"), "{said}");
+            }
+        }
+    }
+}
+
+/// If a node has such a key anyway, it does not sign with it and says why. The nodes with files
+/// lead and sign.
+#[tokio::test]
+async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
+    let mut shimmed = Shimmed::with(&[1], &CURVES, "recorded", "").await;
+    let world = &mut shimmed.world;
+    let hashes: Vec<String> = CURVES.iter().map(|curve| world.key(*curve).hash().to_string()).collect();
+    // The nodes do not know the keys of a missing token.
+    world.pull(1, true);
+    let (done, said) = world.said(1, &["key", "reload"]).await;
+    assert!(!done && said.contains("token with label"), "{said}");
+    for hash in &hashes {
+        world.quorate(2, &deterministic(hash)).await;
+    }
+    world.pull(1, false);
+    // The command returns when the token is open.
+    let (done, said) = world.said(1, &["key", "reload"]).await;
+    assert!(done && said.contains("keys loaded: 3"), "{said}");
+    for asked in [1, 2] {
+        let compared = || async {
+            let (done, said) = world.said(asked, &["key", "check"]).await;
+            let why = format!("  node 1: {} is set to `deterministic`", hashes[0]);
+            match !done && said.contains(&why) && said.contains("node 2 can sign") {
+                true => Ok(()),
+                false => Err(said),
+            }
+        };
+        wait_for("the reason of node 1", PATIENCE, compared).await.unwrap();
+    }
+    let elsewhere = wait_for("a leader that can sign", PATIENCE, || async {
+        match world.leader().await {
+            1 => Err("a node that can sign nothing leads".to_owned()),
+            _ => Ok(()),
+        }
+    });
+    elsewhere.await.unwrap();
+    for curve in CURVES {
+        let (key, level_round) = (world.key(curve), world.next_level_round());
+        let message = attestation(&key, level_round, 0);
+        for asked in 1..=3 {
+            world.insist(&[asked], &key, &message).await.signature();
+        }
+    }
+}
+
+async fn every_point(shimmed: &mut Shimmed) {
+    for curve in CURVES {
+        for point in POINTS {
+            let leader = shimmed.world.leader().await;
+            let key = shimmed.world.key(curve);
+            let level_round = shimmed.world.next_level_round();
+            let message = attestation(&key, level_round, 0);
+            let sent = die_at(shimmed, point, leader, &key, level_round, &message).await;
+            let world = &mut shimmed.world;
+            // A signature that reached the baker was released.
+            if let Some(answer) = sent.answer().await.filter(|answer| answer.status == 200) {
+                let signature = tezos::Signature::parse(curve, &answer.signature()).unwrap();
+                world.checker.saw(key.hash(), &message, &signature);
+            }
+            let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+            for other in &others {
+                let again = world.insist(&[*other], &key, &message).await;
+                again.signature();
+            }
+            world.start(leader);
+            world.ready().await;
+            let again = world.insist(&[leader], &key, &message).await;
+            again.signature();
+            println!("{curve}, the leader {leader} died at {point:?}");
+        }
+    }
+    assert_eq!(shimmed.world.checker.places(), CURVES.len() * POINTS.len());
+    shimmed.check_rules();
+}
+
+/// Sends a request to the leader and kills it at this point. A node with files signs too fast for
+/// that, so it is killed immediately.
+async fn die_at(
+    shimmed: &mut Shimmed,
+    point: Point,
+    leader: u64,
+    key: &PublicKey,
+    level_round: LevelRound,
+    message: &[u8],
+) -> raw::Sent {
+    let faults = shimmed.faults(leader);
+    let world = &mut shimmed.world;
+    let has_token = std::fs::read_to_string(world.cluster.node(leader).unwrap().config()).unwrap().contains("pkcs11");
+    let before = faults.calls("C_Sign");
+    let act = match point {
+        Point::BeforeTheToken => Some(FaultAction::Hang),
+        Point::AfterTheToken | Point::BeforeRecord => Some(FaultAction::DelayMs(300)),
+        Point::AfterRecord => None,
+    };
+    if let Some(act) = act.clone() {
+        faults.add("point", &FaultRule::new("C_Sign", act).times(1));
+    }
+    let sent = raw::send(world.port(leader), &post(key, message)).await;
+    if has_token && act.is_some() {
+        until("the token to be asked", || faults.used("point") == 1).await;
+    }
+    let signed = || faults.calls("C_Sign") > before;
+    match point {
+        Point::AfterTheToken if has_token => {
+            signal(world, &[leader], Signal::STOP);
+            until("the token to have signed", signed).await;
+        }
+        Point::BeforeRecord if has_token => {
+            let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+            signal(world, &others, Signal::STOP);
+            until("the token to have signed", signed).await;
+            // The leader has no majority, so it can commit nothing, however long this takes.
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            world.kill(leader);
+            signal(world, &others, Signal::CONT);
+        }
+        Point::AfterRecord => recorded(world, leader, key, level_round).await,
+        Point::BeforeTheToken | Point::AfterTheToken | Point::BeforeRecord => {}
+    }
+    world.kill(leader);
+    faults.remove("point");
+    sent
+}
+
+fn signal(world: &mut World, nodes: &[u64], signal: Signal) {
+    for id in nodes {
+        world.cluster.node(*id).unwrap().signal(signal).unwrap();
+    }
+}
+
+async fn until(what: &str, done: impl Fn() -> bool) {
+    let look = || async { if done() { Ok(()) } else { Err("not yet".to_owned()) } };
+    wait_for(what, PATIENCE, look).await.unwrap();
+}
+
+/// Waits until another node has recorded the signature.
+async fn recorded(world: &World, leader: u64, key: &PublicKey, level_round: LevelRound) {
+    let other = if leader == 1 { 2 } else { 1 };
+    let look = || async {
+        let reports = world.cluster.key_reports(other).await;
+        let reports = reports.map_err(|fault| fault.to_string())?;
+        let report = reports.into_iter().find(|report| report.public_key == *key);
+        let watermarks = report.and_then(|report| report.enrolled).map(|key| key.watermarks);
+        let recorded = watermarks.iter().flatten().any(|watermark| {
+            (watermark.chain, watermark.kind) == (CHAIN, Kind::Attestation)
+                && LevelRound::new(watermark.level, watermark.round) == level_round
+                && watermark.signature.is_some()
+        });
+        if recorded { Ok(()) } else { Err(format!("{watermarks:?}")) }
+    };
+    wait_for("the record", PATIENCE, look).await.unwrap();
+}

@@ -1,0 +1,257 @@
+//! Tokens that fail on three real nodes: the node reconnects, or another node signs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use cli::dev::deadline::wait_for;
+use shim_faults::{FaultAction, FaultRule};
+use tezos::{Curve, PublicKey};
+use tokio::task::JoinSet;
+
+use crate::support::raw;
+use crate::support::shimmed::{CURVES, Shimmed};
+use crate::support::world::{Outcome, PATIENCE, World, ask, attestation, more, post, rounds};
+
+/// More than the deadline of a request, 2 s.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Another node becomes leader. When the token returns, it is used again without a restart.
+#[tokio::test]
+async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
+    let shimmed = Shimmed::everywhere(&CURVES).await;
+    let world = &shimmed.world;
+    let keys: Vec<PublicKey> = CURVES.iter().map(|curve| world.key(*curve)).collect();
+    let leader = world.leader().await;
+    let follower = if leader == 1 { 2 } else { 1 };
+    let (stop, signed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let mut bakers = JoinSet::new();
+    for key in keys.clone() {
+        let (client, checker) = (world.client(&[follower]), Arc::clone(&world.checker));
+        let (stop, signed) = (Arc::clone(&stop), Arc::clone(&signed));
+        bakers.spawn(async move {
+            for level_round in rounds(1) {
+                if stop.load(Ordering::Relaxed) {
+                    break;
+                }
+                let message = attestation(&key, level_round, 0);
+                ask(&client, &checker, &key, &message).await.signature();
+                signed.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    more(&signed, 20).await;
+    world.pull(leader, true);
+    let moved = || async {
+        match world.leader().await {
+            other if other != leader => Ok(()),
+            _ => Err("the node without its token leads".to_owned()),
+        }
+    };
+    wait_for("another leader", PATIENCE, moved).await.unwrap();
+    more(&signed, 20).await;
+    stop.store(true, Ordering::Relaxed);
+    bakers.join_all().await;
+    world.pull(leader, false);
+    world.can_sign(leader, &keys).await;
+}
+
+/// The next leader answers the request before its deadline.
+#[tokio::test]
+async fn a_request_gets_an_answer_while_its_token_hangs_r30() {
+    let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
+    let key = shimmed.world.key(Curve::P256);
+    let hang = FaultRule::new("C_Sign", FaultAction::DelayMs(60_000));
+    let a_follower = |leader| if leader == 1 { 2 } else { 1 };
+    let met = shimmed.meet("hang", &hang, &key, a_follower).await;
+    met.outcome.signature();
+    println!("answered after {:?} while the leader's token hung", met.took);
+    let (leader, faults) = (met.leader, shimmed.faults(met.leader));
+    // The new process hangs too, because each key signs a challenge.
+    assert_ne!(shimmed.world.leader().await, leader);
+    faults.remove("hang");
+    shimmed.world.can_sign(leader, &[key]).await;
+    shimmed.check_rules();
+}
+
+/// The same leader answers the request after a crash, a lost session, a failed device, and an error
+/// after the signature was made.
+#[tokio::test]
+async fn one_module_failure_only_delays_a_request_r28() {
+    let mut shimmed = Shimmed::everywhere(&CURVES).await;
+    let failures = [
+        ("crash", FaultAction::Crash),
+        ("session", FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into())),
+        ("login", FaultAction::Return("CKR_USER_NOT_LOGGED_IN".into())),
+        ("device", FaultAction::Return("CKR_DEVICE_ERROR".into())),
+        ("removed", FaultAction::Return("CKR_DEVICE_REMOVED".into())),
+        ("general", FaultAction::Return("CKR_GENERAL_ERROR".into())),
+        ("ambiguous", FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into())),
+    ];
+    for (name, action) in failures {
+        for curve in CURVES {
+            let key = shimmed.world.key(curve);
+            let rule = FaultRule::new("C_Sign", action.clone()).times(1);
+            let met = shimmed.meet(name, &rule, &key, |leader| leader).await;
+            met.outcome.signature();
+            let (world, message) = (&shimmed.world, met.message);
+            for id in 1..=3 {
+                world.insist(&[id], &key, &message).await.signature();
+            }
+        }
+    }
+    shimmed.check_rules();
+}
+
+/// The next leader signs, or the same token after its keys have signed a challenge.
+#[tokio::test]
+async fn an_invalid_signature_is_never_released_r29() {
+    let mut shimmed = Shimmed::everywhere(&CURVES).await;
+    for curve in CURVES {
+        let key = shimmed.world.key(curve);
+        // The client and the checker verify all signatures.
+        let wrong = FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1);
+        let met = shimmed.meet("wrong", &wrong, &key, |leader| leader).await;
+        let message = met.message;
+        let signed = wait_for("the signature", PATIENCE, || async {
+            match shimmed.world.ask(&[1, 2, 3], &key, &message).await {
+                Outcome::Signed(_) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+        signed.await.unwrap();
+    }
+    shimmed.check_rules();
+}
+
+/// It tries the wrong PIN once, even after restarts. When the PIN is corrected, it signs again
+/// without a restart.
+#[tokio::test]
+async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
+    let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
+    let key = shimmed.world.key(Curve::P256);
+    let faults = shimmed.faults(3);
+    let pin = shimmed.world.dir().join("node3").join("pin");
+    let right = std::fs::read_to_string(&pin).unwrap();
+    shimmed.world.kill(3);
+    std::fs::write(&pin, "not-the-pin").unwrap();
+    let before = faults.calls("C_Login");
+    for start in 0..3 {
+        shimmed.world.start(3);
+        wait_for_pin_error(&shimmed.world, start).await;
+        // It still votes, stores entries and forwards requests.
+        let level_round = shimmed.world.next_level_round();
+        let message = attestation(&key, level_round, 0);
+        shimmed.world.insist(&[3], &key, &message).await.signature();
+        if start < 2 {
+            shimmed.world.kill(3);
+        }
+    }
+    assert_eq!(faults.calls("C_Login"), before + 1, "one try in three starts");
+    std::fs::write(&pin, right).unwrap();
+    shimmed.world.can_sign(3, &[key]).await;
+    assert_eq!(faults.calls("C_Login"), before + 2);
+    shimmed.check_rules();
+}
+
+/// Waits until node 3 has logged that its token rejects the PIN, in this start.
+async fn wait_for_pin_error(world: &World, start: usize) {
+    let log = world.dir().join("node3").join("node.log");
+    wait_for("the error in the log", PATIENCE, || async {
+        let text = std::fs::read_to_string(&log).unwrap_or_default();
+        let count = text.matches("cannot sign").count();
+        if count > start { Ok(()) } else { Err(format!("logged {count} times")) }
+    })
+    .await
+    .unwrap();
+}
+
+/// For example, a network HSM that starts late. The node repeats the connection, but not the PIN.
+#[tokio::test]
+async fn a_node_waits_for_a_token_that_starts_late_r28() {
+    let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
+    let key = shimmed.world.key(Curve::P256);
+    shimmed.world.kill(3);
+    shimmed.world.pull(3, true);
+    let faults = shimmed.faults(3);
+    let before = faults.calls("C_Login");
+    let tries = faults.calls("C_Initialize");
+    shimmed.world.start(3);
+    shimmed.world.ready().await;
+    wait_for("several tries", PATIENCE, || async {
+        match faults.calls("C_Initialize") - tries {
+            few @ 0..3 => Err(format!("{few} tries")),
+            _ => Ok(()),
+        }
+    })
+    .await
+    .unwrap();
+    assert_eq!(faults.calls("C_Login"), before, "no token, no PIN");
+    shimmed.world.pull(3, false);
+    shimmed.world.can_sign(3, &[key]).await;
+    assert_eq!(faults.calls("C_Login"), before + 1);
+}
+
+/// For example, all nodes share an HSM that restarts. octez repeats a request only after 502.
+#[tokio::test]
+async fn a_restart_of_all_tokens_loses_no_request_r30() {
+    let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
+    let (key, level_round) = (shimmed.world.key(Curve::P256), shimmed.world.next_level_round());
+    let world = &shimmed.world;
+    for id in 1..=3 {
+        world.pull(id, true);
+    }
+    wait_for("the loss of all tokens", PATIENCE, || async {
+        let status = world.cluster.status(1).await;
+        let nodes = status.map_err(|fault| fault.to_string())?.nodes;
+        let able = nodes.iter().filter(|node| node.can_sign.get(&key.hash()) == Some(&true));
+        match able.count() {
+            0 => Ok(()),
+            some => Err(format!("{some} nodes can sign")),
+        }
+    })
+    .await
+    .unwrap();
+    let message = attestation(&key, level_round, 0);
+    let answer = raw::exchange(world.port(1), &post(&key, &message)).await;
+    assert_eq!(answer.status, 502, "{answer:?}");
+    for id in 1..=3 {
+        world.pull(id, false);
+    }
+    for id in 1..=3 {
+        let keys = std::slice::from_ref(&key);
+        world.can_sign(id, keys).await;
+    }
+    world.insist(&[1], &key, &message).await.signature();
+}
+
+#[tokio::test]
+async fn a_request_fails_with_a_reason_if_no_token_is_left() {
+    let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
+    let key = shimmed.world.key(Curve::P256);
+    for id in 1..=3 {
+        shimmed.world.pull(id, true);
+    }
+    let level_round = shimmed.world.next_level_round();
+    let message = attestation(&key, level_round, 0);
+    let words = wait_for("the failure", PATIENCE, || async {
+        let asked = Instant::now();
+        let outcome = shimmed.world.ask(&[1], &key, &message).await;
+        assert!(asked.elapsed() < ANSWERED_WITHIN, "{outcome:?}");
+        match outcome {
+            // Another error comes first while the node still tries to open the token.
+            Outcome::Refused(500, words) if words.contains("was not found") || words.contains("CKR_") => Ok(words),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    let words = words.await.unwrap();
+    assert!(words.contains("quorate key check"), "{words}");
+    for id in 1..=3 {
+        shimmed.world.pull(id, false);
+    }
+    for id in 1..=3 {
+        let keys = std::slice::from_ref(&key);
+        shimmed.world.can_sign(id, keys).await;
+    }
+    shimmed.world.insist(&[1], &key, &message).await.signature();
+}

@@ -1,0 +1,231 @@
+//! Imports and exports the watermarks of other signers (R42).
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use axum::http::StatusCode;
+use axum::response::Redirect;
+use axum::routing::get;
+use axum::{Json, Router};
+use node::admin::WatermarkExport;
+use serde_json::{Value, json};
+use tezos::{Curve, PublicKey};
+use tokio::net::TcpListener;
+
+use crate::support::world::{CHAIN, Outcome, World, attestation, level_round};
+
+/// Imports a new key on every node.
+pub(crate) async fn imported(world: &World, curve: Curve) -> PublicKey {
+    let secret = tezos::SecretKey::generate(curve).unwrap();
+    let file = world.dir().join("secret");
+    fs::write(&file, &*secret.reveal()).unwrap();
+    for id in 1..=3 {
+        world.quorate(id, &["key", "import", "--file", file.to_str().unwrap()]).await;
+    }
+    secret.public_key().clone()
+}
+
+/// Makes the files older than a minute, because an import refuses newer ones.
+pub(crate) fn a_minute_passes(dir: &Path) {
+    for file in fs::read_dir(dir).unwrap() {
+        let file = File::options().write(true).open(file.unwrap().path());
+        let before = SystemTime::now() - Duration::from_secs(120);
+        file.unwrap().set_modified(before).unwrap();
+    }
+}
+
+async fn attest(world: &World, key: &PublicKey, level: u32, round: u32) -> Outcome {
+    let message = attestation(key, level_round(level, round), 0);
+    world.insist(&[2], key, &message).await
+}
+
+/// Returns the watermark of the key from a file of octez-signer.
+fn octez_mark(directory: &Path, name: &str, key: &PublicKey) -> Value {
+    let text = fs::read_to_string(directory.join(name)).unwrap();
+    let file: Value = serde_json::from_str(&text).unwrap();
+    let watermark = file.pointer(&format!("/{CHAIN}/{}", key.hash()));
+    watermark.unwrap().clone()
+}
+
+/// Runs a command that must fail on the first node. Returns its error message.
+async fn refused(world: &World, words: &[&str]) -> String {
+    let said = world.node(1).run(words).await;
+    said.unwrap_err().to_string()
+}
+
+/// R42, R25. Imports the files of octez-signer, signs, exports, and imports the exported files again.
+#[tokio::test]
+async fn watermarks_move_from_octez_signer_and_back_r42() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = imported(&world, Curve::Ed25519).await;
+    let (old, hash) = (crate::support::world::directory(), key.hash().to_string());
+    let old = old.path();
+    for kind in ["block", "preattestation", "attestation"] {
+        let watermark = json!({ "level": 500, "round": 1, "hash": "24".repeat(32) });
+        let file = json!({ CHAIN.to_string(): { &hash: watermark } });
+        fs::write(old.join(format!("{kind}_high_watermarks")), file.to_string()).unwrap();
+    }
+    fs::write(old.join("authorized_keys"), "[]").unwrap();
+    let (public_key, files) = (key.to_string(), format!("octez:{}", old.display()));
+    let enroll = ["key", "enroll", &public_key, "--watermarks", &files, "--yes"];
+    let said = refused(&world, &enroll).await;
+    assert_eq!(said.matches("the old signer may still run").count(), 3);
+    a_minute_passes(old);
+    let (_, said) = world.said(1, &enroll).await;
+    assert!(said.contains("add `--authorized-keys-file"), "{said}");
+    assert!(world.quorate(1, &enroll).await.contains("nothing to change"));
+    attest(&world, &key, 500, 1).await.conflict();
+    attest(&world, &key, 500, 2).await.signature();
+    let last = attest(&world, &key, 501, 0).await.signature();
+
+    world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
+    let out = old.to_str().unwrap();
+    let export = ["watermarks", "export", &hash, "--format=octez", "--out", out];
+    world.quorate(1, &export).await;
+    let vote = octez_mark(old, "attestation_high_watermarks", &key);
+    assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
+    assert_eq!(vote["signature"], last.to_string());
+    let block = octez_mark(old, "block_high_watermarks", &key);
+    assert_eq!((&block["level"], &block["round"]), (&500.into(), &1.into()));
+
+    // The same levels and rounds are closed in a new cluster.
+    let watermarks = async |world: World| {
+        let mut reports = world.cluster.key_reports(1).await.unwrap().into_iter();
+        let report = reports.find(|report| report.public_key == key).unwrap();
+        report.enrolled.unwrap().watermarks
+    };
+    let mut expected = watermarks(world).await;
+    for watermark in &mut expected {
+        (watermark.closed, watermark.digest, watermark.signature) = (true, None, None);
+    }
+    let world = World::of(&[Curve::Ed25519]).await;
+    a_minute_passes(old);
+    world.quorate(1, &enroll).await;
+    assert_eq!(watermarks(world).await, expected);
+}
+
+#[tokio::test]
+async fn a_key_is_not_enrolled_while_its_old_signer_may_run_r42() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = imported(&world, Curve::Ed25519).await;
+    let (hash, chain) = (key.hash().to_string(), format!("{CHAIN}=7"));
+    let answer = Json(json!({ "public_key": key }));
+    let has = serve(Router::new().route(&format!("/a/keys/{hash}"), get(answer))).await;
+    let locked = serve(Router::new().fallback(StatusCode::UNAUTHORIZED)).await;
+    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let enroll = async |old: &str| {
+        world.said(1, &["key", "enroll", &hash, "--chain", &chain, "--yes", "--old-signer", old]).await
+    };
+    for (old, expected) in [
+        (format!("{has}/a"), "still answers with"),
+        (format!("{has}/a/{hash}"), "still answers with"),
+        (format!("{has}/a/").replace("//", "//me:hunter2@"), "still answers with"),
+        (locked, "does not say which keys it has"),
+        (hangs.local_addr().unwrap().to_string(), "cannot tell"),
+    ] {
+        let (done, said) = enroll(&old).await;
+        assert!(!done && said.contains(expected), "{old}: {said}");
+        assert!(!said.contains("hunter2"), "{said}");
+    }
+    // A signer for other keys may stay, and this cluster may have the old port.
+    for old in [has, format!("http://127.0.0.1:{}", world.port(1))] {
+        let (done, said) = enroll(&old).await;
+        assert!(done, "{said}");
+        world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
+    }
+}
+
+/// Returns the header of a block at level 500. `date` is its time, in the format of `date -d`.
+pub(crate) fn header(date: &str) -> Value {
+    let mut command = std::process::Command::new("date");
+    let output = command.args(["-u", "-d", date, "+%FT%TZ"]).output();
+    let timestamp = String::from_utf8(output.unwrap().stdout).unwrap();
+    json!({ "chain_id": CHAIN, "level": 500, "proto": 2, "timestamp": timestamp.trim() })
+}
+
+/// Starts a fake octez-node with this head. Returns its address.
+pub(crate) async fn octez_node(header: Value, sync_state: &str) -> String {
+    let status = json!({ "bootstrapped": true, "sync_state": sync_state });
+    let answer = |body: Value| get(move || std::future::ready(Json(body)));
+    let routes = Router::new()
+        .route("/chains/main/blocks/head/header", answer(header))
+        .route("/chains/main/is_bootstrapped", answer(status));
+    serve(routes).await
+}
+
+/// Starts a server that sends every client to HTTPS. Returns its address.
+pub(crate) async fn redirect() -> String {
+    serve(Router::new().fallback(Redirect::permanent("https://127.0.0.1:1/a"))).await
+}
+
+async fn serve(routes: Router) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move { axum::serve(listener, routes).await });
+    format!("http://{address}")
+}
+
+#[tokio::test]
+async fn a_key_without_watermarks_starts_above_the_head() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = imported(&world, Curve::Ed25519).await;
+    let hash = key.hash().to_string();
+    let synced = octez_node(header("now"), "synced").await;
+    let behind = octez_node(header("now"), "unsynced").await;
+    let old = octez_node(header("2 minutes ago"), "synced").await;
+    let ahead = octez_node(header("next year"), "synced").await;
+    let mut endless = header("now");
+    endless["context"] = "0".repeat(1 << 20).into();
+    let endless = octez_node(endless, "synced").await;
+    let no_node = format!("http://127.0.0.1:{}", world.port(1));
+    for (head, expected) in [
+        (synced.clone(), "is on chain"),
+        (format!("{CHAIN}={behind}"), "is not synced"),
+        (format!("{CHAIN}={old}"), "this machine's clock"),
+        (format!("{CHAIN}={ahead}"), "this machine's clock"),
+        (format!("{CHAIN}={endless}"), "length limit exceeded"),
+        (format!("{CHAIN}={no_node}"), "as an octez-node does"),
+        ("http://127.0.0.1:1".to_owned(), "no octez-node answers"),
+        (redirect().await, "use https://127.0.0.1:1"),
+    ] {
+        let said = refused(&world, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
+        assert!(said.contains(expected), "{said}");
+    }
+    let head = format!("{CHAIN}={synced}");
+    world.quorate(1, &["key", "enroll", &hash, "--head", &head, "--yes"]).await;
+    let words = attest(&world, &key, 529, 0).await.conflict();
+    assert!(words.contains("530"), "{words}");
+    attest(&world, &key, 530, 0).await.signature();
+}
+
+/// R42. An export from a follower contains everything that the leader has committed. Keys that are
+/// still enabled are not exported for octez-signer.
+#[tokio::test]
+async fn an_export_is_confirmed_and_has_no_enabled_key_r42() {
+    let mut world = World::with(&[Curve::P256], "recorded", "").await;
+    let key = world.key(Curve::P256);
+    for _ in 0..5 {
+        let at = world.next_level_round();
+        let signature = world.insist(&[1], &key, &attestation(&key, at, 0)).await.signature();
+        for id in 1..=3 {
+            let text = world.quorate(id, &["watermarks", "export"]).await;
+            let watermarks: WatermarkExport = serde_json::from_str(&text).unwrap();
+            assert!(watermarks.confirmed);
+            let [one] = &watermarks.keys[..] else { panic!("{text}") };
+            let [watermark] = &one.enrolled.watermarks[..] else { panic!("{text}") };
+            assert_eq!((watermark.level, watermark.round), (at.level, at.round), "node {id}");
+            assert_eq!(watermark.signature.as_ref(), Some(&signature), "node {id}");
+        }
+    }
+    let out = world.dir().join("out").display().to_string();
+    let octez = ["watermarks", "export", "--format", "octez", "--out", &out];
+    let said = refused(&world, &octez).await;
+    assert!(said.contains("still enabled"), "{said}");
+    assert!(!Path::new(&out).exists());
+    world.quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"]).await;
+    world.quorate(3, &octez).await;
+    let vote = octez_mark(Path::new(&out), "attestation_high_watermarks", &key);
+    assert_eq!(vote["level"], 5);
+    assert!(vote["signature"].as_str().unwrap().starts_with("p2sig"));
+}

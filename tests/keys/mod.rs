@@ -1,0 +1,12 @@
+//! Keys, their keystores, and the commands for them.
+
+mod apply;
+mod hsm_crashes;
+mod hsm_faults;
+mod hsm_outages;
+mod hsm_secrets;
+mod key_ceremonies;
+mod key_warnings;
+pub(crate) mod migrate;
+mod shared_key;
+mod token_commands;

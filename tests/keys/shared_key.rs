@@ -1,0 +1,234 @@
+//! Three real nodes sign for a tz4 baker whose keys none of them has.
+
+mod mistakes;
+mod split;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use cli::dev::message::consensus;
+use client::{Client, Options};
+use raft_store::disk;
+use serde_json::Value;
+use tezos::{Curve, EncryptedSecretKey, Kind, PublicKey, SecretKey, Signature};
+
+use crate::support::world::{CHAIN, Outcome, PATIENCE, World, attestation, insist, plan};
+
+/// An account of octez's sandbox signs the requests.
+const BAKER_SECRET: &str = "edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh";
+const BAKER: &str = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav";
+const SETTINGS: &str = "signer.bakers = ['edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav']";
+
+/// The files of one `quorate key split`.
+struct Split {
+    dir: PathBuf,
+    made: Value,
+}
+
+impl Split {
+    /// Runs the command. The directory of the cluster has the password of the whole key.
+    async fn run(world: &World, out: &str, options: &[&str]) -> Self {
+        let (dir, password) = (world.dir().join(out), world.dir().join("password"));
+        let words =
+            ["key", "split", "--nodes", "1,2,3", "--json", "--out", text(&dir), "--password-file", text(&password)];
+        let made = world.quorate(1, &[&words, options].concat()).await;
+        let made: Value = serde_json::from_str(&made).unwrap();
+        for share in made["shares"].as_array().unwrap() {
+            let password = share["password"].as_str().unwrap().as_bytes();
+            disk::write_atomically(&dir.join(format!("password-{}", share["node"])), &[password]).unwrap();
+        }
+        Self { dir, made }
+    }
+
+    fn hash(&self) -> &str {
+        self.made["public_key_hash"].as_str().unwrap()
+    }
+
+    fn whole(&self, world: &World) -> SecretKey {
+        let line = fs::read_to_string(self.dir.join("whole.key")).unwrap();
+        let encrypted: EncryptedSecretKey = line.trim().parse().unwrap();
+        encrypted.decrypt(&fs::read(world.dir().join("password")).unwrap()).unwrap()
+    }
+
+    /// Gives a node the share of `holder`, with `key import` or `key seal`.
+    async fn give(&self, world: &World, command: &str, node: u64, holder: u64) -> (bool, String) {
+        let file = self.dir.join(format!("node-{holder}.share"));
+        let password = self.dir.join(format!("password-{holder}"));
+        let words = ["key", command, "--file", text(&file), "--password-file", text(&password)];
+        world.said(node, &words).await
+    }
+
+    async fn import(&self, world: &World, nodes: &[u64]) {
+        for node in nodes {
+            let (stored, said) = self.give(world, "import", *node, *node).await;
+            assert!(stored && said.contains("experimental"), "{said}");
+        }
+    }
+
+    async fn enroll(&self, world: &World, options: &[&str]) {
+        let chain = format!("{CHAIN}=1");
+        let words = ["key", "enroll", self.hash(), "--chain", &chain, "--yes"];
+        world.quorate(1, &[&words, options].concat()).await;
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+async fn start(curves: &[Curve]) -> World {
+    World::with(curves, "deterministic", SETTINGS).await
+}
+
+async fn ask(world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
+    let urls = world.cluster.nodes().iter().map(|node| node.signer_url().parse().unwrap());
+    let options = Options { authentication: SecretKey::parse(BAKER_SECRET).ok(), ..Options::default() };
+    insist(&Client::new(urls.collect(), options).unwrap(), &world.checker, key, message).await
+}
+
+/// Checks that the cluster signs the next level, exactly as the whole key does.
+async fn signs(world: &mut World, whole: &SecretKey) {
+    let message = attestation(whole.public_key(), world.next_level_round(), 0);
+    assert_eq!(ask(world, whole.public_key(), &message).await.signature(), whole.sign(&message));
+}
+
+/// Waits until a command on a node prints a text. Returns whether it has succeeded.
+async fn says(world: &World, node: u64, words: &[&str], expected: &str) -> bool {
+    let look = || async {
+        let (succeeded, said) = world.said(node, words).await;
+        said.contains(expected).then_some(succeeded).ok_or(said)
+    };
+    wait_for(expected, PATIENCE, look).await.unwrap()
+}
+
+fn files(world: &World, node: u64, dir: &str) -> usize {
+    fs::read_dir(world.node(node).data_dir().join(dir)).unwrap().count()
+}
+
+/// Not even the key's policy lets a share sign an operation.
+async fn refuses_strangers_and_operations(world: &mut World, key: &PublicKey) {
+    let unsigned = attestation(key, world.next_level_round(), 0);
+    let refused = world.insist(&[1], key, &unsigned).await;
+    assert!(matches!(refused, Outcome::Refused(401, _)), "{refused:?}");
+    let edit = format!("key edit {} --operation drain_delegate --yes", key.hash());
+    world.quorate(1, &edit.split(' ').collect::<Vec<_>>()).await;
+    let drain = [&[3], [7; 32].as_slice(), &[9], &[0; 63]].concat();
+    let refused = ask(world, key, &drain).await;
+    assert!(matches!(&refused, Outcome::Refused(403, text) if text.contains("is shared")), "{refused:?}");
+}
+
+#[tokio::test]
+async fn three_nodes_without_the_keys_sign_for_a_tz4_baker() {
+    let mut world = start(&[]).await;
+    let (first, second) = (Split::run(&world, "a", &[]).await, Split::run(&world, "b", &[]).await);
+    let (stored, said) = first.give(&world, "import", 1, 2).await;
+    assert!(!stored && said.contains("share of node 2, and this is node 1"), "{said}");
+    first.import(&world, &[1, 2, 3]).await;
+    second.import(&world, &[1, 2, 3]).await;
+    first.enroll(&world, &["--companion", second.hash()]).await;
+    assert!(says(&world, 2, &["key", "check"], "node 1 can sign, node 2 can sign, node 3 can sign").await);
+    let list = world.quorate(3, &["key", "list"]).await;
+    for line in ["share on this node (any 2 of nodes 1, 2 and 3 can sign)", "consensus", "companion", "deterministic"] {
+        assert!(list.contains(line), "{list}");
+    }
+    for split in [&first, &second] {
+        let proof = world.quorate(2, &["key", "prove-possession", split.hash()]).await;
+        assert_eq!(proof.trim(), split.made["proof_of_possession"]);
+        let (key, proof): (_, Signature) = (split.whole(&world), proof.trim().parse().unwrap());
+        key.public_key().verify_possession(key.public_key().as_raw(), &proof).unwrap();
+    }
+    let (key, companion) = (first.whole(&world), second.whole(&world));
+    refuses_strangers_and_operations(&mut world, key.public_key()).await;
+
+    for node in [1, 2, 3] {
+        world.kill(node);
+        let at = world.next_level_round();
+        for kind in Kind::ALL {
+            let message = consensus(Curve::Bls12_381, *kind, CHAIN, at, 0);
+            assert_eq!(ask(&world, key.public_key(), &message).await.signature(), key.sign(&message));
+        }
+        signs(&mut world, &companion).await;
+        world.start(node);
+        says(&world, node, &["cluster", "status"], "1 of 3 nodes may fail now").await;
+    }
+}
+
+#[tokio::test]
+async fn old_shares_stay_until_every_node_has_the_new_one() {
+    let mut world = start(&[]).await;
+    let old = Split::run(&world, "old", &[]).await;
+    let (whole, check) = (old.whole(&world), ["key", "check"]);
+    old.import(&world, &[1]).await;
+    old.enroll(&world, &[]).await;
+    says(&world, 1, &["cluster", "status"], "no node can sign").await;
+    old.import(&world, &[2]).await;
+    says(&world, 1, &["cluster", "status"], "0 of 3 nodes may fail now").await;
+    signs(&mut world, &whole).await;
+    old.import(&world, &[3]).await;
+
+    let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
+    new.import(&world, &[1, 2]).await;
+    assert!(!says(&world, 1, &check, "node 3: it lacks the newest share").await);
+    world.kill(1);
+    signs(&mut world, &whole).await;
+    new.import(&world, &[3]).await;
+    assert!(!says(&world, 2, &check, "node 1 does not respond").await);
+    assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [2; 3]);
+    // A node that is off cannot say who it is, but it has a share of this split already.
+    let (stored, said) = new.give(&world, "import", 1, 2).await;
+    assert!(!stored && said.contains("no machine may have two"), "{said}");
+
+    world.start(1);
+    says(&world, 1, &["cluster", "status"], "1 of 3 nodes may fail now").await;
+    assert!(says(&world, 3, &check, "deleted the old shares on node 1, node 2, node 3").await);
+    assert_eq!([1, 2, 3].map(|node| files(&world, node, "keys")), [1; 3]);
+    world.kill(2);
+    signs(&mut world, &whole).await;
+}
+
+#[tokio::test]
+async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
+    let mut world = start(&[Curve::Bls12_381]).await;
+    let key = world.key(Curve::Bls12_381);
+    let hash = key.hash().to_string();
+    let file = |world: &World, node| world.node(node).data_dir().join(format!("keys/{hash}.key"));
+    let split = Split::run(&world, "split", &["--key", text(&file(&world, 1))]).await;
+    fs::copy(file(&world, 1), split.dir.join("whole.key")).unwrap();
+    let (whole, check) = (split.whole(&world), ["key", "check"]);
+    split.import(&world, &[1, 2]).await;
+    let (stored, said) = split.give(&world, "import", 3, 3).await;
+    assert!(stored && said.contains("cannot vote, stake"), "{said}");
+    assert!(!says(&world, 1, &check, "node 1 can sign").await);
+    assert!(!says(&world, 1, &check, &format!("key edit {hash} --authorized-key {BAKER}")).await);
+    world.quorate(1, &["key", "edit", &hash, "--authorized-key", BAKER, "--yes"]).await;
+    for node in [1, 2, 3] {
+        assert!(!says(&world, 1, &check, &format!("node {node}: it still has the whole key")).await);
+        fs::remove_file(file(&world, node)).unwrap();
+        world.quorate(node, &["key", "reload"]).await;
+        signs(&mut world, &whole).await;
+    }
+    assert!(says(&world, 1, &check, "node 3 can sign").await);
+}
+
+#[tokio::test]
+async fn an_hsm_seals_a_share() {
+    let plan = Plan { settings: SETTINGS, tokens: vec![2], ..plan(&[]) };
+    let mut world = World::create(plan, |_node| {}).await;
+    let old = Split::run(&world, "old", &[]).await;
+    let new = Split::run(&world, "new", &["--key", text(&old.dir.join("whole.key"))]).await;
+    for split in [&old, &new] {
+        split.import(&world, &[1, 3]).await;
+        let (stored, said) = split.give(&world, "seal", 2, 2).await;
+        assert!(stored, "{said}");
+    }
+    old.enroll(&world, &[]).await;
+    assert!(says(&world, 1, &["key", "check"], "deleted the old shares on node 1, node 2, node 3").await);
+    assert_eq!(["keys", "sealed"].map(|dir| files(&world, 2, dir)), [0, 1]);
+    world.kill(1);
+    world.kill(2);
+    world.start(2);
+    let whole = old.whole(&world);
+    signs(&mut world, &whole).await;
+}

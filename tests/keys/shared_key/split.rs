@@ -1,0 +1,139 @@
+//! Mistakes with `quorate key split` and with its files. No node runs.
+
+use std::fs;
+use std::process::{Command, Output};
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tezos::{Curve, SecretKey};
+
+use super::SETTINGS;
+use crate::support::world::{directory, quorate};
+
+const SPLIT: &str = "key split --password-file password";
+
+struct Computer(TempDir);
+
+impl Computer {
+    fn new() -> Self {
+        let computer = Self(directory());
+        computer.write("password", b"offline");
+        computer
+    }
+
+    fn write(&self, name: &str, bytes: &[u8]) {
+        raft_store::disk::write_atomically(&self.0.path().join(name), &[bytes]).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).unwrap()
+    }
+
+    fn output(&self, words: &str) -> Output {
+        let mut command = Command::new(quorate());
+        command.args(["--config", "node.toml"]).args(words.split(' '));
+        command.current_dir(self.0.path()).output().unwrap()
+    }
+
+    /// Returns the notes of a command that succeeds.
+    fn said(&self, words: &str) -> String {
+        let output = self.output(words);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Returns the standard output of a command, or its error.
+    fn run(&self, words: &str) -> Result<String, String> {
+        let output = self.output(words);
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout).unwrap()),
+            false => Err(String::from_utf8(output.stderr).unwrap()),
+        }
+    }
+
+    #[track_caller]
+    fn refuses(&self, words: &str, why: &str) {
+        let error = self.run(words).unwrap_err();
+        assert!(error.contains(why) && !error.contains("BLesk"), "{words}: {error}");
+    }
+}
+
+#[test]
+fn a_wrong_split_writes_nothing_and_replaces_nothing() {
+    let computer = Computer::new();
+    computer.write("tz1", SecretKey::generate(Curve::Ed25519).unwrap().reveal().as_bytes());
+    for (options, why) in [
+        ("--nodes 1,2", "three or five nodes"),
+        ("--nodes 1,2,2", "named twice"),
+        ("--nodes n1,n2,n3", "use the numbers"),
+        ("--nodes 0,1,2", "start with 1"),
+        ("--nodes 1,2,3 --threshold 1", "must be a majority"),
+        ("--nodes 1,2,3 --threshold 3", "lets one node fail"),
+        ("--nodes 1,2,3,4,5 --threshold 2", "must be a majority"),
+        ("--nodes 1,2,3 --key tz1", "only a tz4 key"),
+        ("--nodes 1,2,3 --key missing", "cannot read"),
+    ] {
+        computer.refuses(&format!("{SPLIT} {options}"), why);
+    }
+    computer.refuses("key split --nodes 1,2,3", "--password-file");
+    assert!(!computer.0.path().join("split").exists());
+
+    let five = computer.run(&format!("{SPLIT} --nodes 5,4,3,2,9")).unwrap();
+    assert!(five.contains("any 3 of nodes 2, 3, 4, 5 and 9 can sign"), "{five}");
+    let whole = computer.read("split/whole.key");
+    computer.refuses(&format!("{SPLIT} --nodes 1,2,3"), "is not empty");
+    assert_eq!(computer.read("split/whole.key"), whole);
+    // The secret in a share looks like a whole key.
+    computer.refuses(&format!("{SPLIT} --nodes 1,2,3 --out b --key split/node-2.share"), "not a whole key");
+}
+
+#[test]
+fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
+    let computer = Computer::new();
+    let made = computer.run(&format!("{SPLIT} --nodes 1,2,3 --json")).unwrap();
+    let made: Value = serde_json::from_str(&made).unwrap();
+    let password = |index: usize| made["shares"][index]["password"].as_str().unwrap().as_bytes();
+    let node =
+        "data_dir = 'data'\npeers.address = 'n1:7101'\n[[keystore]]\nbackend = 'file'\npassword_file = 'password'";
+    let configure = |more: &str| computer.write("node.toml", format!("{more}\n{node}").as_bytes());
+    configure("");
+    computer.run("init").unwrap();
+    let (import, share) = ("key import --file copy --password-file typed", computer.read("split/node-1.share"));
+    computer.write("copy", share.as_bytes());
+    computer.write("typed", password(1));
+    computer.refuses(import, "bakers = ");
+    configure(SETTINGS);
+    computer.refuses(import, "wrong password");
+    let by_hand = String::from_utf8_lossy(password(0)).to_lowercase();
+    let by_hand = by_hand.replace('-', " ").replace('0', "O");
+    computer.write("typed", by_hand.as_bytes());
+
+    let lines: Vec<_> = share.lines().collect();
+    let (no_end, no_start) = (lines[..lines.len() - 1].join("\n"), lines[lines.len() - 2..].join("\n"));
+    for damaged in [no_end, no_start, share.replace('"', "”"), share.replace("\"holder\": 1", "\"holder\": 2")] {
+        computer.write("copy", damaged.as_bytes());
+        computer.refuses(import, "this share is damaged");
+    }
+    let stored = || fs::read_dir(computer.0.path().join("data/keys")).unwrap().count();
+    assert_eq!(stored(), 0);
+    let utf16 = format!("\u{feff}{share}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let windows = format!("\u{feff}{}", share.replace('\n', "\r\n")).into_bytes();
+    for saved in [utf16, windows, format!("$ cat node-1.share\n{share}$ ").into_bytes()] {
+        computer.write("copy", &saved);
+        assert!(computer.run(import).unwrap().starts_with(made["public_key_hash"].as_str().unwrap()));
+    }
+    assert_eq!(stored(), 1);
+    import_beside_a_share(&computer, made["public_key_hash"].as_str().unwrap());
+    computer.run("config check").unwrap();
+    configure("");
+    computer.refuses("config check", "bakers = ");
+}
+
+fn import_beside_a_share(computer: &Computer, hash: &str) {
+    computer.refuses("key import --file split/whole.key", "no online machine");
+    let new_password = computer.said(&format!("key import --file data/keys/{hash}.share"));
+    assert!(!new_password.contains("delete"), "{new_password}");
+    let other = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
+    computer.write("other", format!(r#"{{"secret":"{}"}}"#, *other).as_bytes());
+    computer.run("key import --file other").unwrap();
+}

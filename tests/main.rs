@@ -1,0 +1,23 @@
+//! End-to-end tests: each starts a cluster of real `quorate node` processes on loopback.
+
+#![expect(
+    clippy::arithmetic_side_effects,
+    clippy::disallowed_methods,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    clippy::wildcard_enum_match_arm,
+    reason = "a test ends at the first thing that is not as it should be"
+)]
+
+mod api;
+mod cluster;
+mod compatibility;
+mod deploy;
+mod keys;
+mod manual;
+mod promises;
+mod status;
+mod support;

@@ -1,0 +1,142 @@
+//! Runs the commands of `docs/keys.md` on an installed machine, with the sandbox of the real unit and a TPM in software.
+
+use tezos::{Curve, PublicKey, SecretKey};
+
+use crate::support::machine::Machine;
+use crate::support::manual::block_after;
+use crate::support::world::{CHAIN, attestation, level_round, quoted};
+
+const NODE: &str = r#"
+data_dir = "/var/lib/quorate"
+data_dir_survives_reboots = true
+peers.listen = "127.0.0.1:7101"
+[[keystore]]
+backend = "file"
+password_file = "/etc/quorate/password"
+"#;
+
+/// A container has no `/dev/tpmrm0`. So the TPM is behind a resource manager on D-Bus, which is also only for the group `tss`.
+const INSTALL: &str = r#"
+install -d -o quorate -g quorate -m 700 /volumes/data /var/lib/quorate
+mount --bind /volumes/data /var/lib/quorate
+echo secret | install -o quorate -m 600 /dev/stdin /etc/quorate/password
+mkdir /tpm
+systemd-run -q -p Type=forking swtpm socket --daemon --tpm2 --tpmstate dir=/tpm --server port=2321 --ctrl type=tcp,port=2322 \
+	--flags not-need-init,startup-clear
+systemctl start dbus tpm2-abrmd
+"#;
+const MANAGER: &str =
+    "[Service]\nType=dbus\nBusName=com.intel.tss2.Tabrmd\nUser=tss\nExecStart=tpm2-abrmd --tcti=swtpm:host=127.0.0.1\n";
+const DEVICE: &str = "SYSTEMD_TPM2_DEVICE=tabrmd:bus_type=system";
+
+/// The packages are installed, and the reader types a PIN.
+const SHELL: &str = r#"
+apt-get() { shift 2; dpkg -s "$@" >/dev/null; }
+systemd-ask-password() { echo "typed-${#1}"; }
+"#;
+
+fn step(words: &str) -> &'static str {
+    block_after(include_str!("../../docs/keys.md"), words)
+}
+
+async fn installed() -> Option<Machine> {
+    let mut machine = Machine::new(NODE)?;
+    machine.write("shell", &format!("{SHELL}export {DEVICE}"));
+    machine.write("etc/machine-id", &format!("{:032}\n", 1));
+    machine.write("etc/systemd/system.conf", &format!("[Manager]\nManagerEnvironment={DEVICE}\n"));
+    machine.write("etc/systemd/system/tpm2-abrmd.service", MANAGER);
+    machine.boot("basic.target").await;
+    machine.run(INSTALL);
+    let member = machine.run("quorate init && systemctl start quorate");
+    machine.quorate(&format!("cluster bootstrap --single {member}")).await;
+    Some(machine)
+}
+
+impl Machine {
+    /// Pastes a new secret key into a command.
+    fn store(&self, curve: Curve, command: &str) {
+        self.paste(&format!("echo {} | {command}", *SecretKey::generate(curve).unwrap().reveal()));
+    }
+
+    /// Checks that the node has this number of keys, and signs with each after a restart.
+    async fn signs_with(&self, count: usize) {
+        let keys = self.paste("quorate key list --json | grep -oE '(ed|sp|p2|BL)pk[[:alnum:]]{50,}' | sort -u | xargs");
+        assert_eq!(keys.split(' ').count(), count, "{keys}");
+        self.quorate(&format!("key enroll {keys} --chain {CHAIN}=1 --yes")).await;
+        self.paste("systemctl restart quorate");
+        self.quorate("key check").await;
+        for key in keys.split(' ').map(|key| key.parse::<PublicKey>().unwrap()) {
+            let (message, hash) = (quoted(&attestation(&key, level_round(1, 0), 0)), key.hash());
+            self.paste(&format!("curl -s --fail-with-body --retry 5 --json '{message}' 127.0.0.1:6732/keys/{hash}"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn key_files_are_locked_to_the_tpm_r32() {
+    let Some(machine) = installed().await else {
+        return;
+    };
+    machine.store(Curve::Bls12_381, "quorate key import");
+    let (create, give) = (step("**1. Create the password"), step("**2. Give it"));
+    // Without a TPM, nothing changes.
+    machine.refuses(&format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{give})"), "/dev/tpmrm0");
+    machine.paste("systemctl is-active quorate");
+    machine.paste(create);
+    machine.try_paste(&give.replace("systemctl daemon-reload", "false")).unwrap_err();
+    machine.paste(&[create, give, step("**3. Delete")].concat());
+    machine.store(Curve::Ed25519, "quorate key import");
+    machine.signs_with(2).await;
+    machine.refuses("runuser -u quorate -- quorate key generate p256", "as root");
+    // The disk alone is not enough.
+    machine.paste("test ! -e /etc/quorate/password && tpm2_clear");
+    machine.refuses("quorate key generate p256", "cannot read the credential");
+}
+
+#[tokio::test]
+async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
+    let Some(machine) = installed().await else {
+        return;
+    };
+    for words in ["**1. Store the PIN", "A TPM is an HSM", "**3. Create a token", "**4. Add"] {
+        machine.paste(step(words));
+    }
+    machine.store(Curve::Bls12_381, step("### Seal"));
+    machine.paste("grep rsa-oaep /var/lib/quorate/sealed/* && quorate key generate p256 --keystore 2");
+    machine.paste("openssl ecparam -genkey -noout -name prime256v1 -out $HSM/key.pem");
+    machine.paste(step("A TPM imports"));
+    machine.signs_with(3).await;
+}
+
+#[tokio::test]
+async fn an_hsm_gets_keys_in_every_way_of_the_page() {
+    let Some(machine) = installed().await else {
+        return;
+    };
+    for words in ["**1. Store the PIN", "SoftHSM is for", "**3. Create a token", "**4. Add", "### Create a key"] {
+        machine.paste(step(words));
+    }
+    machine.store(Curve::Bls12_381, step("### Seal"));
+    machine.store(Curve::Ed25519, step("### Import"));
+    // A second token stands for the other machine.
+    machine.paste(
+        "as_node softhsm2-util --init-token --free --label other --so-pin 1234 --pin $(cat $HSM/pin) &&
+        sed 's/^token = .*/token = \"other\"/' /etc/quorate/node.toml >/other.toml",
+    );
+    let elsewhere = |words| machine.paste(&step(words).replace("quorate", "quorate -c /other.toml"));
+    let said = elsewhere("On each other machine");
+    machine.paste(&format!("FINGERPRINT={}", said.split_whitespace().nth(1).unwrap()));
+    machine.paste(step("encrypt the key for that request"));
+    elsewhere("On the other machine, store");
+    machine.paste(step("When all have it"));
+    // A repeated step wipes nothing.
+    machine.paste(step("**3. Create a token"));
+
+    // systemd copies a credential at each start, and the node still knows that this PIN has worked.
+    machine.paste(
+        "echo LoadCredential=pin:$HSM/pin >>/etc/systemd/system/quorate.service.d/hsm.conf && systemctl daemon-reload &&
+        sed -i 's/^pin_file.*/pin_credential = \"pin\"/' /etc/quorate/node.toml",
+    );
+    machine.signs_with(3).await;
+    assert_eq!(machine.paste("ls /var/lib/quorate/rejected-pins/*.worked | wc -l"), "2", "one for each token");
+}

@@ -1,0 +1,177 @@
+//! Bakers move to Quorate with the commands of `docs/migrate.md`, `docs/new-keys.md` and `docs/by-hand.md`.
+
+mod bakery;
+
+use serde_json::json;
+use tezos::{Curve, SecretKey, Signature};
+
+use self::bakery::Bakery;
+use crate::support::manual::{block_after, shell_blocks};
+
+const WALLET: &str = "var/tezos/.tezos-client";
+
+/// Returns the first block of `docs/migrate.md` after these words.
+fn step(words: &str) -> &'static str {
+    block_after(include_str!("../../docs/migrate.md"), words)
+}
+
+/// Creates a key. Returns its hash too.
+fn key(curve: Curve) -> (SecretKey, String) {
+    let secret = SecretKey::generate(curve).unwrap();
+    let hash = secret.public_key().hash().to_string();
+    (secret, hash)
+}
+
+fn local<'a>(name: &'a str, key: &'a SecretKey) -> (&'a str, &'a SecretKey, String) {
+    let text = key.reveal();
+    (name, key, format!("unencrypted:{}", text.trim_start_matches("unencrypted:")))
+}
+
+/// Follows the page until the baker is stopped, after level 502.
+fn prepare(bakery: &Bakery, variables: &str) {
+    bakery.paste(&format!("{}YES=--yes {variables}", step("Set these variables")));
+    assert_eq!(bakery.attest(1), "501 old");
+    bakery.paste(step("**1. Import"));
+    assert_eq!(bakery.attest(1), "502 old");
+    bakery.refuses(&step("**3. Enroll").replace("sleep 60", ""), "the baker may still run");
+    bakery.paste(step("**2. Stop the baker"));
+}
+
+/// Checks that a reader who has not stopped the old signer gets no further.
+fn refuses_old_signer(bakery: &Bakery) {
+    for old_url in ["$OLD_URL", "", "unix:/mistyped"] {
+        let enroll = format!("(OLD_URL={old_url}\n{})", step("**3. Enroll"));
+        bakery.refuses(&enroll, "still answers with");
+    }
+    bakery.paste("echo 502 >/chain/level; touch $WALLET/*");
+}
+
+/// Follows the rest of the page. The baker loses the 10 levels that it announces.
+fn finish(bakery: &Bakery) {
+    bakery.start_haproxy();
+    let said = bakery.paste(step("**3. Enroll"));
+    assert!(!said.to_lowercase().contains("warning"), "{said}");
+    bakery.paste(step("**4. Give the baker"));
+    assert!(bakery.attest(-10).starts_with("502 lost: 409"));
+    assert_eq!(bakery.attest(11), "513 quorate");
+    let said = bakery.paste(step("**5. Check"));
+    assert!(said.contains("your baker gets signatures"), "{said}");
+    bakery.paste("! pgrep -a octez-signer && ! find /etc/systemd /home -path '*.wants/octez-signer*' | grep .");
+}
+
+/// The packages of Tzinit: a system service with HTTP, on the port that the load balancer takes.
+#[tokio::test]
+async fn a_tz4_baker_moves_in_and_back_r42() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let [(one, first), (two, second)] = [Curve::Bls12_381; 2].map(key);
+    bakery.service("etc/systemd/system", "octez-signer launch http signer", "User=tzsigner");
+    bakery.wallet("var/tzsigner/.tezos-signer", &[local("baker", &one), local("dal", &two)]);
+    let remote = |hash| format!("http://127.0.0.1:6732/{hash}");
+    bakery.wallet(WALLET, &[("baker", &one, remote(&first)), ("dal", &two, remote(&second))]);
+    bakery.start(&format!("{first} {second}")).await;
+    bakery.paste("systemctl enable --now octez-signer");
+    prepare(&bakery, &format!("KEY={first} ROLE=consensus COMPANION={second} COMPANION_ALIAS=dal"));
+    bakery.refuses(
+        "runuser -u quorate -- quorate key enroll $KEY --watermarks octez-baker:$WALLET",
+        "run this command as root",
+    );
+    refuses_old_signer(&bakery);
+    bakery.paste(step("For a system service"));
+    finish(&bakery);
+
+    bakery.paste(step("## Move back"));
+    bakery.paste("systemctl stop haproxy");
+    bakery.refuses(step("**3. Export"), "still enabled");
+    bakery.paste("! systemctl is-active octez-signer octez-baker");
+    bakery.paste(step("**2. Disable"));
+    bakery.paste(step("**3. Export"));
+    assert_eq!(bakery.attest(1), "514 old");
+    bakery.refuses("quorate key enable $KEY --yes", "still answers with");
+    let exported = bakery.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
+    assert_eq!(exported.matches("\"level\":513").count(), 2, "{exported}");
+}
+
+/// The packages of Octez: a user service with a TCP socket, which requires authentication.
+#[tokio::test]
+async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let [(baker, hash), (auth, _)] = [Curve::Ed25519; 2].map(key);
+    bakery.service("home/alice/.config/systemd/user", "octez-signer launch socket signer", "");
+    bakery.wallet("home/alice/.tezos-signer", &[local("baker", &baker)]);
+    let authorized = json!([{ "name": "auth", "value": auth.public_key() }]);
+    bakery.write("home/alice/.tezos-signer/authorized_keys", &authorized.to_string());
+    bakery.wallet(WALLET, &[local("auth", &auth), ("baker", &baker, format!("tcp://localhost:7732/{hash}"))]);
+    bakery.start(&hash).await;
+    bakery.paste(
+        "systemctl start user@$(id -u alice) &&
+        runuser -u alice -- env XDG_RUNTIME_DIR=/run/user/$(id -u alice) systemctl --user enable --now octez-signer",
+    );
+    let old = "OLD_USER=alice OLD=~alice/.tezos-signer OLD_URL=tcp://127.0.0.1:7732 AUTHORIZED=$OLD/authorized_keys";
+    prepare(&bakery, &format!("KEY={hash} {old}"));
+    bakery.refuses(step("For a system service"), "does not exist");
+    refuses_old_signer(&bakery);
+    bakery.paste(step("For a user service"));
+    finish(&bakery);
+    let stranger = "octez-client import secret key a $QUORATE_URL/$KEY && octez-client sign message test for a";
+    bakery.refuses(stranger, "no authorized key");
+}
+
+#[tokio::test]
+async fn a_baker_with_local_keys_moves_in_and_votes_r42() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let [(baker, hash), (payouts, _)] = [Curve::Secp256k1; 2].map(key);
+    bakery.wallet(WALLET, &[local("payouts", &payouts), local("baker", &baker)]);
+    bakery.start(&hash).await;
+    prepare(&bakery, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
+    finish(&bakery);
+    let source = hex::encode(baker.public_key().hash().to_bytes());
+    let ballot = format!("03{}06{source}{}", "00".repeat(32), "00".repeat(37));
+    let vote = format!("curl -s --fail-with-body --json '\"{ballot}\"' $QUORATE_URL/keys/$KEY");
+    bakery.refuses(&vote, "quorate key edit");
+    bakery.paste(step("**6. Allow voting"));
+    bakery.paste(&vote);
+
+    // The last step of the installation has the same effect.
+    bakery.paste("sed -i 's#http://#ledger://#' $WALLET/secret_keys; systemctl restart octez-baker");
+    assert_eq!(bakery.attest(1), "514 old");
+    bakery.paste(block_after(include_str!("../../docs/by-hand.md"), "**8. "));
+    assert_eq!(bakery.attest(1), "515 quorate");
+}
+
+#[tokio::test]
+async fn a_baker_with_a_ledger_gets_new_keys() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let [(baker, hash), (requests, _)] = [Curve::Ed25519; 2].map(key);
+    let ledger = "ledger://a-b-c-d/ed25519/0h/0h".to_owned();
+    bakery.wallet(WALLET, &[("baker", &baker, ledger), local("quorate-requests", &requests)]);
+    let new = ["consensus", "companion"].map(|role| (role, key(Curve::Bls12_381).0));
+    let prepared = new.each_ref().map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string()));
+    bakery.wallet("prepared", &prepared);
+    bakery.start(&hash).await;
+    bakery.start_haproxy();
+    bakery.refuses("quorate key import --file ~tezos/.tezos-client/secret_keys --name baker", "new-keys.md");
+    for block in shell_blocks(include_str!("../../docs/new-keys.md")) {
+        let block = block.replace("=edpk...", &format!("={}", requests.public_key()));
+        bakery.paste(&block.replace("YES= ", "YES=--yes "));
+        assert!(bakery.attest(1).ends_with(" old"), "{block}");
+    }
+    for (role, key) in &new {
+        let pending = bakery.paste(&format!("cat /chain/pending-{role}"));
+        let (hash, proof) = pending.split_once(' ').unwrap();
+        assert_eq!(hash, key.public_key().hash().to_string());
+        Signature::parse(Curve::Bls12_381, proof).unwrap();
+        assert_eq!(proof, bakery.paste(&format!("quorate key prove-possession {hash}")));
+    }
+    let stranger = "octez-client import secret key a $QUORATE_URL/$CONSENSUS && octez-client sign message test for a";
+    bakery.refuses(stranger, "no authorized key");
+    bakery.paste("echo $CONSENSUS $COMPANION >/chain/keys");
+    assert!(bakery.attest(900).ends_with(" quorate"));
+}

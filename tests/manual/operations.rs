@@ -1,0 +1,97 @@
+//! Runs the commands of `docs/by-hand.md` that change a cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use tezos::Curve;
+use tokio::process::Command;
+
+use crate::keys::migrate::{header, octez_node};
+use crate::support::manual::shell_blocks;
+use crate::support::new_node::{NewNode, configure};
+use crate::support::world::{World, attestation, insist, level_round, quorate};
+
+const PAGE: &str = include_str!("../../docs/by-hand.md");
+
+/// The shell blocks of the page, and the values of its variables.
+struct Page {
+    /// The first block has the variables.
+    blocks: Vec<String>,
+    variables: BTreeMap<&'static str, String>,
+}
+
+impl Page {
+    fn set(&mut self, name: &'static str, value: impl Into<String>) {
+        let declared = format!("{name}=");
+        let first = self.blocks.first().unwrap();
+        assert!(first.contains(&declared), "the page has no {name}");
+        self.variables.insert(name, value.into());
+    }
+
+    /// Runs the only block that contains `command`, and returns its output.
+    async fn run(&self, command: &str) -> String {
+        let fits = |block: &&String| block.contains(command);
+        let mut blocks = self.blocks.iter().skip(1).filter(fits);
+        let block = blocks.next().unwrap();
+        assert!(blocks.next().is_none(), "two blocks contain {command:?}");
+        let program = Path::new(quorate()).parent().unwrap().display().to_string();
+        let path = std::env::var("PATH").unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-euc", block]).env_clear();
+        shell.envs(&self.variables);
+        shell.env("PATH", format!("{program}:{path}"));
+        let output = shell.stdin(std::process::Stdio::null()).output().await;
+        let output = output.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success(), "{block}: {text}");
+        println!("{text}");
+        text
+    }
+}
+
+#[tokio::test]
+async fn the_commands_of_the_operations_page_work() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let keys = world.node(1).data_dir().join("keys");
+    let (_, section) = PAGE.split_once("## Change a cluster").unwrap();
+    let blocks = shell_blocks(section).into_iter().map(str::to_owned);
+    let mut page = Page { blocks: blocks.collect(), variables: BTreeMap::new() };
+    page.set("YES", "--yes");
+    page.set("NODE_TOML", world.node(1).config().display().to_string());
+    page.set("MEMBER", world.cluster.status(1).await.unwrap().member);
+    page.set("BACKUPS", world.dir().join("backups").display().to_string());
+    let status = page.run("cluster status").await;
+    assert!(status.ends_with("1 of 3 nodes may fail now\n"), "{status}");
+
+    // Replace a node.
+    world.kill(3);
+    let new = configure(4, world.dir());
+    page.set("NEW_TOML", new.config().display().to_string());
+    let member = page.run(" init --join").await.lines().next().unwrap().to_owned();
+    page.set("NEW_MEMBER", member.clone());
+    page.set("OLD_ID", "3");
+    let four = NewNode::start_with_keys(new, member, &keys).await;
+    let replaced = page.run("cluster replace").await;
+    assert!(replaced.ends_with("1 of 3 nodes may fail now\n"), "{replaced}");
+    page.run("--keep 30").await;
+
+    // Lose two of three nodes, and recover.
+    let signed = attestation(&key, level_round(7, 0), 0);
+    world.ask(&[1], &key, &signed).await.signature();
+    world.kill(1);
+    world.kill(2);
+    drop(four);
+    page.set("OLD_DISK", world.node(1).data_dir().display().to_string());
+    page.run("--data-dir").await;
+    let new = NewNode::start(5, world.dir(), &keys, &[]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    page.set("NEW_TOML", new.process.config().display().to_string());
+    let chain = crate::support::world::CHAIN;
+    let head = octez_node(header("now"), "synced").await;
+    page.set("HEAD", format!("{chain}={head}"));
+    let recovered = page.run("cluster recover").await;
+    assert!(recovered.contains("enrolled: "), "{recovered}");
+    let next = attestation(&key, level_round(601, 0), 0);
+    insist(&new.client(), &world.checker, &key, &next).await.signature();
+}

@@ -1,0 +1,60 @@
+//! P2: at most one signature is released for each message.
+
+use std::sync::Arc;
+
+use tezos::Kind;
+use tokio::task::JoinSet;
+
+use crate::support::world::{CHAIN, CURVES, World, insist};
+
+/// R14, R23. For each kind, 30 tasks send the same message to all nodes simultaneously. The checker
+/// compares the signatures.
+#[tokio::test]
+async fn thirty_simultaneous_requests_get_one_signature() {
+    let mut world = World::with(&CURVES, "recorded", "").await;
+    for curve in CURVES {
+        let key = world.key(curve);
+        for kind in [Kind::Block, Kind::Preattestation, Kind::Attestation] {
+            let level_round = world.next_level_round();
+            let message = cli::dev::message::consensus(curve, kind, CHAIN, level_round, 0);
+            let mut tasks = JoinSet::new();
+            for task in 0..30_u64 {
+                let client = world.client(&[task % 3 + 1]);
+                let (checker, key, message) = (Arc::clone(&world.checker), key.clone(), message.clone());
+                tasks.spawn(async move { insist(&client, &checker, &key, &message).await.signature() });
+            }
+            let signatures = tasks.join_all().await;
+            assert!(signatures.windows(2).all(|pair| pair.first() == pair.last()), "{curve} {kind:?}");
+        }
+    }
+    assert_eq!(world.checker.places(), 12);
+}
+
+/// R14. All nodes return the released signature again, also after the node that made it has died
+/// and after all nodes have restarted.
+#[tokio::test]
+async fn a_recorded_signature_survives_a_restart_of_all_nodes() {
+    let mut world = World::with(&CURVES, "recorded", "").await;
+    let level_round = world.next_level_round();
+    let mut released = Vec::new();
+    for curve in CURVES {
+        let key = world.key(curve);
+        let message = crate::support::world::attestation(&key, level_round, 0);
+        let signature = world.insist(&[1, 2, 3], &key, &message).await.signature();
+        released.push((key, message, signature));
+    }
+    let leader = world.leader().await;
+    world.kill(leader);
+    let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+    for (key, message, signature) in &released {
+        assert_eq!(world.insist(&others, key, message).await.signature(), *signature);
+    }
+    (1..=3).for_each(|id| world.kill(id));
+    (1..=3).for_each(|id| world.start(id));
+    world.ready().await;
+    for (key, message, signature) in &released {
+        for id in 1..=3 {
+            assert_eq!(world.insist(&[id], key, message).await.signature(), *signature);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! P3: a repeated request gets the same signature, or a refusal if a later message was signed.
+
+use std::time::Duration;
+
+use tezos::Curve;
+
+use crate::support::raw;
+use crate::support::world::{CURVES, Outcome, World, attestation, post};
+
+/// R14. A load balancer repeats the request on another node, also after a failover and a restart.
+#[tokio::test]
+async fn a_repeated_request_gets_the_same_signature_on_any_node() {
+    let mut world = World::of(&CURVES).await;
+    for curve in CURVES {
+        let key = world.key(curve);
+        let level_round = world.next_level_round();
+        let message = attestation(&key, level_round, 0);
+        let signature = world.insist(&[1], &key, &message).await.signature();
+        for id in 1..=3 {
+            assert_eq!(world.insist(&[id], &key, &message).await.signature(), signature);
+        }
+        let leader = world.leader().await;
+        world.kill(leader);
+        let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+        assert_eq!(world.insist(&others, &key, &message).await.signature(), signature);
+        world.start(leader);
+        world.ready().await;
+        assert_eq!(world.insist(&[leader], &key, &message).await.signature(), signature);
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_message_is_refused_after_a_later_one() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let (earlier, later) = (world.next_level_round(), world.next_level_round());
+    world.insist(&[1], &key, &attestation(&key, earlier, 0)).await.signature();
+    world.insist(&[2], &key, &attestation(&key, later, 0)).await.signature();
+    for id in 1..=3 {
+        let words = world.insist(&[id], &key, &attestation(&key, earlier, 0)).await.conflict();
+        assert!(words.contains("below high watermark"), "{words}");
+    }
+}
+
+/// R25. The command is committed before it returns, so all nodes refuse, also after a restart.
+#[tokio::test]
+async fn a_disabled_key_signs_nothing_new_after_a_restart() {
+    let mut world = World::with(&[Curve::Ed25519, Curve::P256], "recorded", "").await;
+    let (key, other) = (world.key(Curve::Ed25519), world.key(Curve::P256));
+    let level_round = world.next_level_round();
+    let message = attestation(&key, level_round, 0);
+    let signature = world.insist(&[1], &key, &message).await.signature();
+    let next = world.next_level_round();
+    world.quorate(1, &["key", "disable", &key.hash().to_string(), "--yes"]).await;
+    for round in ["before", "after"] {
+        for id in 1..=3 {
+            let words = world.insist(&[id], &key, &attestation(&key, next, 0)).await.conflict();
+            assert!(words.contains("disabled"), "{round} the restart: {words}");
+            // This signature was released before, so it may be released again.
+            assert_eq!(world.insist(&[id], &key, &message).await.signature(), signature);
+            world.insist(&[id], &other, &attestation(&other, next, 0)).await.signature();
+        }
+        (1..=3).for_each(|id| world.kill(id));
+        (1..=3).for_each(|id| world.start(id));
+        world.ready().await;
+    }
+    world.quorate(2, &["key", "enable", &key.hash().to_string(), "--yes"]).await;
+    world.insist(&[3], &key, &attestation(&key, next, 0)).await.signature();
+}
+
+/// R23. The baker disconnects a little later each time. If the node has read the request by then,
+/// it signs the message and refuses a conflicting one. Otherwise, it may never process the request.
+#[tokio::test]
+async fn a_request_continues_after_the_baker_disconnects() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let mut begun = 0;
+    for step in 0..9_u64 {
+        let id = step % 3 + 1;
+        let level_round = world.next_level_round();
+        let (message, rival) = (attestation(&key, level_round, 0), attestation(&key, level_round, 1));
+        let sent = raw::send(world.port(id), &post(&key, &message)).await;
+        // This does not wait for anything. Each round disconnects later.
+        std::thread::sleep(Duration::from_millis(step * step));
+        drop(sent);
+        match world.insist(&[id], &key, &rival).await {
+            Outcome::Refused(409, _) => {
+                begun += 1;
+                world.insist(&[id], &key, &message).await.signature();
+            }
+            Outcome::Signed(_) => drop(world.insist(&[id], &key, &message).await.conflict()),
+            other => panic!("at step {step}: {other:?}"),
+        }
+    }
+    println!("{begun} of 9 requests had begun when their baker hung up");
+    assert!(begun > 0, "the last one had 64 ms to begin");
+}

@@ -1,0 +1,189 @@
+//! P6: any one node may fail, and a planned restart loses no request.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use cli::dev::deadline::wait_for;
+use rustix::process::Signal;
+use tezos::Curve;
+use tokio::time::Instant;
+
+use crate::support::raw;
+use crate::support::world::{Outcome, PATIENCE, World, attestation, more, post, rounds};
+
+/// The maximum for the median of the measured times. It should be about a second on a quiet
+/// network, but this machine may be busy.
+const REPLACED_WITHIN: Duration = Duration::from_secs(5);
+
+#[tokio::test]
+async fn a_request_is_signed_after_the_leader_is_killed() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let mut gaps = Vec::new();
+    for _ in 0..3 {
+        let level_round = world.next_level_round();
+        let leader = world.leader().await;
+        let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+        world.kill(leader);
+        let killed = Instant::now();
+        world.insist(&others, &key, &attestation(&key, level_round, 0)).await.signature();
+        gaps.push(killed.elapsed());
+        world.start(leader);
+        world.ready().await;
+    }
+    println!("from kill -9 of the leader to the next signature: {gaps:?}");
+    gaps.sort();
+    assert!(gaps[1] < REPLACED_WITHIN, "{gaps:?}");
+}
+
+/// R30. The dead leader could sign with more keys than the new one, which still considers it alive.
+#[tokio::test]
+async fn a_new_leader_keeps_signing_after_a_better_one_died_r30() {
+    // A peer counts as alive for two hellos. That must be longer than an election.
+    let alive = Duration::from_secs(2);
+    let settings = "times.hello_interval_ms = 1000";
+    let curves = [Curve::Ed25519, Curve::P256];
+    let mut world = World::with(&curves, "deterministic", settings).await;
+    let keys = curves.map(|curve| world.key(curve));
+    // Node 1 has both keys, node 2 has one, and node 3 has none.
+    for (id, removed) in [(2, &keys[1..]), (3, &keys[..])] {
+        let directory = world.dir().join(format!("node{id}/data/keys"));
+        world.kill(id);
+        for key in removed {
+            std::fs::remove_file(directory.join(format!("{}.key", key.hash()))).unwrap();
+        }
+        world.start(id);
+        world.ready().await;
+    }
+    let leads = || async {
+        match world.leader().await {
+            1 => Ok(()),
+            other => Err(format!("node {other} leads")),
+        }
+    };
+    wait_for("node 1 to lead", PATIENCE, leads).await.unwrap();
+    world.kill(1);
+    let killed = Instant::now();
+    while killed.elapsed() < alive {
+        let message = attestation(&keys[0], world.next_level_round(), 0);
+        let signed = world.insist(&[2, 3], &keys[0], &message).await;
+        signed.signature();
+    }
+}
+
+#[tokio::test]
+async fn a_killed_follower_delays_no_request() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    for turn in 0..2 {
+        let follower = world.followers().await[turn];
+        let leader = world.leader().await;
+        let other = 6 - leader - follower;
+        world.kill(follower);
+        for _ in 0..20 {
+            let level_round = world.next_level_round();
+            // Send each request only once, because no request may fail here.
+            world.ask(&[leader], &key, &attestation(&key, level_round, 0)).await.signature();
+            world.ask(&[other], &key, &attestation(&key, level_round, 0)).await.signature();
+        }
+        world.start(follower);
+        world.ready().await;
+    }
+}
+
+/// R13. The leader is paused while it processes a request, a little later each time. A new leader
+/// decides that level and round, and a later one. Then the old leader resumes, with that request
+/// and another one in its socket.
+#[tokio::test]
+async fn a_resumed_leader_signs_nothing_decided_meanwhile_r13() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    for step in 0..6_u64 {
+        let level_round = world.next_level_round();
+        let (mine, rival) = (attestation(&key, level_round, 0), attestation(&key, level_round, 1));
+        let leader = world.leader().await;
+        let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+        let on_its_way = raw::send(world.port(leader), &post(&key, &mine)).await;
+        std::thread::sleep(Duration::from_micros(step * 500));
+        world.cluster.node(leader).unwrap().signal(Signal::STOP).unwrap();
+        let waiting = raw::send(world.port(leader), &post(&key, &rival)).await;
+
+        let without_it = world.insist(&others, &key, &rival).await;
+        let next = world.next_level_round();
+        world.insist(&others, &key, &attestation(&key, next, 0)).await.signature();
+        world.cluster.node(leader).unwrap().signal(Signal::CONT).unwrap();
+
+        let late = on_its_way.answer().await;
+        let later = waiting.answer().await;
+        for (message, answer) in [(&mine, late), (&rival, later)] {
+            match answer {
+                Some(answer) if answer.status == 200 => {
+                    let text = answer.signature();
+                    let signature = tezos::Signature::parse(key.curve(), &text).unwrap();
+                    world.checker.saw(key.hash(), message, &signature);
+                }
+                Some(answer) => assert!(matches!(answer.status, 409 | 502), "{answer:?}"),
+                None => {}
+            }
+        }
+        assert!(matches!(without_it, Outcome::Signed(_) | Outcome::Refused(409, _)), "at step {step}: {without_it:?}");
+        world.ready().await;
+        world.insist(&[leader], &key, &rival).await.conflict();
+    }
+}
+
+#[tokio::test]
+async fn all_nodes_keep_their_watermarks_after_a_kill() {
+    let mut world = World::of(&[Curve::Ed25519, Curve::Bls12_381]).await;
+    let keys = [world.key(Curve::Ed25519), world.key(Curve::Bls12_381)];
+    for _ in 0..3 {
+        let decided = world.next_level_round();
+        for key in &keys {
+            world.insist(&[1, 2, 3], key, &attestation(key, decided, 0)).await.signature();
+        }
+        (1..=3).for_each(|id| world.kill(id));
+        (1..=3).for_each(|id| world.start(id));
+        world.ready().await;
+        for key in &keys {
+            for id in 1..=3 {
+                world.insist(&[id], key, &attestation(key, decided, 1)).await.conflict();
+                world.insist(&[id], key, &attestation(key, decided, 0)).await.signature();
+            }
+        }
+    }
+}
+
+/// R33. Restarts one node after the other while a baker sends requests. The client uses another
+/// node only after a broken connection or a 502.
+#[tokio::test]
+async fn restarting_one_node_after_the_other_loses_no_request() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let (stop, signed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let baker = tokio::spawn({
+        let (client, checker) = (world.client(&[1, 2, 3]), Arc::clone(&world.checker));
+        let (key, stop, signed) = (key.clone(), Arc::clone(&stop), Arc::clone(&signed));
+        async move {
+            for level_round in rounds(1) {
+                if stop.load(Ordering::Relaxed) {
+                    break;
+                }
+                let message = attestation(&key, level_round, 0);
+                crate::support::world::ask(&client, &checker, &key, &message).await.signature();
+                signed.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    });
+    for id in 1..=3 {
+        more(&signed, 20).await;
+        world.cluster.node(id).unwrap().signal(Signal::TERM).unwrap();
+        let ended = world.cluster.node(id).unwrap().wait_ended(PATIENCE).await.unwrap();
+        assert_eq!(ended.code(), Some(0), "node {id} drains and exits 0");
+        more(&signed, 20).await;
+        world.start(id);
+        world.ready().await;
+    }
+    stop.store(true, Ordering::Relaxed);
+    baker.await.unwrap();
+}

@@ -1,0 +1,172 @@
+//! The files for Prometheus, Alertmanager and Grafana in `deploy/`, with real programs.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use cli::dev::deadline::wait_for;
+use cli::dev::ports::Ports;
+use node::http_client;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tezos::Curve;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpListener;
+
+use crate::status::outages;
+use crate::support::world::{PATIENCE, World, attestation, directory, level_round};
+
+const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
+const TESTS: &str = include_str!("alerts.yaml");
+const DASHBOARD: &str = include_str!("../../deploy/grafana.json");
+
+/// Only a node with HTTPS has this metric. The nodes of this test have none.
+const HTTPS: &str = "quorate_https_certificate_seconds_left";
+
+#[test]
+fn promtool_passes_a_test_of_each_alert() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/status/alerts.yaml");
+    let mut promtool = test_kit::command("promtool");
+    let output = promtool.args(["test", "rules", file]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    for rule in RULES.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        let expected = format!("alertname=\"{name}\"");
+        let is_tested = outages::has(name) || TESTS.contains(&expected);
+        assert!(is_tested, "{name} has no test");
+    }
+}
+
+/// Prometheus or Alertmanager.
+struct Monitor {
+    process: Child,
+    url: String,
+    _dir: TempDir,
+}
+
+impl Monitor {
+    fn start(program: &str, config: &str) -> Self {
+        let dir = directory();
+        let port = Ports::plan(0, 1).unwrap().remove(0).signer;
+        let file = dir.path().join("config.yml");
+        fs::write(&file, config).unwrap();
+        let data = match program {
+            "prometheus" => "--storage.tsdb.path",
+            _ => "--storage.path",
+        };
+        let mut command = test_kit::command(program);
+        if program != "prometheus" {
+            command.arg("--cluster.listen-address=");
+        }
+        let process = command
+            .arg(format!("--config.file={}", file.display()))
+            .arg(format!("{data}={}", dir.path().display()))
+            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        Self { process, url: format!("http://127.0.0.1:{port}"), _dir: dir }
+    }
+
+    /// Returns the result of a query in Prometheus' language.
+    async fn query(&self, query: &str) -> Result<Vec<Value>, String> {
+        let http = http_client::builder().build().unwrap();
+        let mut parameters = form_urlencoded::Serializer::new(String::new());
+        let parameters = parameters.append_pair("query", query).finish();
+        let url = format!("{}/api/v1/query?{parameters}", self.url);
+        let answer = http.get(url).send().await;
+        let answer = answer.map_err(|error| error.to_string())?;
+        let answer: Value = answer.json().await.map_err(|error| error.to_string())?;
+        match answer.pointer("/data/result") {
+            Some(Value::Array(results)) => Ok(results.clone()),
+            _ => Err(format!("{query}: {answer}")),
+        }
+    }
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        let stopped = self.process.kill().and_then(|()| self.process.wait());
+        stopped.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
+    let settings = "audit_file = \"audit.jsonl\"\npower = \"system\"\noctez_node = \"http://127.0.0.1:1\"";
+    let world = World::with(&[Curve::Ed25519], "deterministic", settings).await;
+    let key = world.key(Curve::Ed25519);
+    let message = attestation(&key, level_round(1, 0), 0);
+    world.ask(&[1], &key, &message).await.signature();
+    let nodes = (1..=3).map(|id| format!("'127.0.0.1:{}'", world.node(id).ports().ops));
+    let nodes = nodes.collect::<Vec<_>>().join(", ");
+    let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/quorate.rules.yaml");
+    let prometheus = Monitor::start(
+        "prometheus",
+        &format!(
+            "global: {{ scrape_interval: 1s }}\nrule_files: ['{}']\nscrape_configs:\n  - job_name: quorate\n    \
+             static_configs: [{{ targets: [{nodes}] }}]\n",
+            rules.display()
+        ),
+    );
+    wait_for("Prometheus to read all nodes", PATIENCE, || async {
+        let ready = prometheus.query("quorate_ready == 1").await?;
+        (ready.len() == 3).then_some(()).ok_or_else(|| format!("{ready:?}"))
+    })
+    .await
+    .unwrap();
+
+    let is_name = |char: char| char.is_ascii_alphanumeric() || char == '_';
+    let names = [RULES, DASHBOARD].into_iter();
+    let names = names.flat_map(|text| text.split(|char| !is_name(char)));
+    let names: BTreeSet<_> = names.filter(|name| name.starts_with("quorate_")).collect();
+    assert!(names.len() > 15, "{names:?}");
+    for name in names.into_iter().filter(|name| *name != HTTPS) {
+        // Texts name a histogram without the suffix of its series.
+        let series = format!("{{__name__=~\"{name}(_bucket)?\"}}");
+        let found = prometheus.query(&series).await.unwrap();
+        assert!(!found.is_empty(), "{name} does not exist");
+    }
+    let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
+    for panel in dashboard["panels"].as_array().unwrap() {
+        for target in panel["targets"].as_array().unwrap() {
+            let query = target["expr"].as_str().unwrap();
+            let query = query.replace("$job", "quorate");
+            prometheus.query(&query).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn alertmanager_sends_an_alert_to_the_phone() {
+    let telegram = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = telegram.local_addr().unwrap();
+    let config = include_str!("../../deploy/alertmanager.yml");
+    let config = config
+        .replace("group_wait: 10s", "group_wait: 0s")
+        .replace("- bot_token: BOT_TOKEN", &format!("- api_url: http://{address}\n        bot_token: BOT_TOKEN"));
+    let alertmanager = Monitor::start("prometheus-alertmanager", &config);
+    let alert = json!([{
+        "labels": { "alertname": "QuorateNoLeader", "severity": "page" },
+        "annotations": { "summary": "Quorate has no leader and cannot sign" },
+    }]);
+    let http = http_client::builder().build().unwrap();
+    wait_for("Alertmanager", PATIENCE, || async {
+        let url = format!("{}/api/v2/alerts", alertmanager.url);
+        let sent = http.post(url).json(&alert).send().await;
+        let sent = sent.and_then(reqwest::Response::error_for_status);
+        sent.map(drop).map_err(|error| error.to_string())
+    })
+    .await
+    .unwrap();
+    let (mut message, _) = telegram.accept().await.unwrap();
+    let mut text = String::new();
+    while !text.contains("cannot sign") {
+        let mut bytes = [0; 4096];
+        let length = message.read(&mut bytes).await.unwrap();
+        assert_ne!(length, 0, "{text}");
+        text.push_str(&String::from_utf8_lossy(&bytes[..length]));
+    }
+    assert!(text.starts_with("POST /botBOT_TOKEN/sendMessage"), "{text}");
+}

@@ -1,0 +1,153 @@
+# Tests of the thresholds in deploy/quorate.rules.yaml that no recording in tests/status/outages/ reaches. Run them with
+# `promtool test rules tests/status/alerts.yaml`.
+rule_files: [../../deploy/quorate.rules.yaml]
+evaluation_interval: 15s
+tests:
+  - name: another baker uses the key, and an old node can return
+    interval: 15s
+    input_series:
+      - { series: 'quorate_conflicts_total{job="quorate",instance="n1",key="tz1a"}', values: "0x26 1x5" }
+      - { series: 'quorate_conflicts_total{job="quorate",instance="n1",key="tz1b"}', values: "0x31" }
+      - { series: 'quorate_old_nodes{job="quorate",instance="n1"}', values: "0x10 1x21" }
+      - { series: 'quorate_old_nodes{job="quorate",instance="n2"}', values: "0x10 1x21" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateConflict",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateOldNodes",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+
+  - name: a stranger claims the key every five minutes
+    interval: 15s
+    input_series:
+      - { series: 'quorate_rivals{job="quorate",instance="n1"}', values: "0x3 1 0x19 8 0x60" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+        exp_samples: &rival
+          - { labels: 'ALERTS{alertname="QuorateRival",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: *rival }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 17m, exp_samples: [] }
+
+  - name: the certificate of a node ends in two weeks, in one day, and in a month
+    interval: 15s
+    input_series:
+      - { series: 'quorate_https_certificate_seconds_left{job="quorate",instance="n1"}', values: "1209600-15x40" }
+      - { series: 'quorate_https_certificate_seconds_left{job="quorate",instance="n2"}', values: "86400-15x40" }
+      - { series: 'quorate_https_certificate_seconds_left{job="quorate",instance="n3"}', values: "2592000-15x40" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateCertificateEnds",alertstate="firing",instance="n1",job="quorate",severity="ticket"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateCertificateEnds",alertstate="firing",instance="n2",job="quorate",severity="page"}', value: 1 }
+
+  - name: a disk was restored, and another one is almost full
+    interval: 15s
+    input_series:
+      - { series: 'quorate_raft_peer_untrusted{job="quorate",instance="n1",peer="2"}', values: "1x30" }
+      - { series: 'quorate_disk_almost_full{job="quorate",instance="n1"}', values: "1x30" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuoratePeerNotTrusted",alertstate="firing",peer="2",job="quorate",severity="ticket"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateDiskAlmostFull",alertstate="firing",instance="n1",job="quorate",severity="ticket"}', value: 1 }
+
+  - name: a disk is slow
+    interval: 15s
+    input_series:
+      - { series: 'quorate_raft_term{job="quorate"}', values: "0+1x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="local",le="0.5"}', values: "0x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="local",le="1"}', values: "0+1x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="local",le="+Inf"}', values: "0+1x100" }
+      - { series: 'quorate_failures_total{job="quorate",reason="timeout"}', values: "0+1x100" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateManyElections",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateSlow",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateFailures",alertstate="firing",job="quorate",reason="timeout",severity="ticket"}', value: 1 }
+
+  - name: the nodes are 300 ms apart, which explains the time of their signatures
+    interval: 15s
+    input_series:
+      - { series: 'quorate_raft_term{job="quorate"}', values: "1x100" }
+      - { series: 'quorate_raft_peer_round_trip_seconds{job="quorate",instance="n1",peer="2"}', values: "0.3x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="forwarded",le="1.024"}', values: "0x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="forwarded",le="2.048"}', values: "0+1x100" }
+      - { series: 'quorate_request_duration_seconds_bucket{job="quorate",path="forwarded",le="+Inf"}', values: "0+1x100" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples: []
+
+  - name: a small baker is off
+    interval: 15s
+    input_series:
+      - { series: 'quorate_chain_head_level{job="quorate",instance="n1"}', values: "1301x40" }
+      - { series: 'quorate_watermark_level{job="quorate",instance="n1"}', values: "1000x40" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateNotAsked",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+
+  - name: the clock of node 3 is a minute slow, and only that one is named
+    interval: 15s
+    input_series:
+      - { series: 'quorate_clock_offset_seconds{job="quorate",instance="n1",peer="2"}', values: "0.1x40" }
+      - { series: 'quorate_clock_offset_seconds{job="quorate",instance="n1",peer="3"}', values: "-60x40" }
+      - { series: 'quorate_clock_offset_seconds{job="quorate",instance="n3",peer="1"}', values: "60x40" }
+      - { series: 'quorate_clock_offset_seconds{job="quorate",instance="n3",peer="2"}', values: "60.1x40" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateClockWrong",alertstate="firing",job="quorate",peer="3",severity="ticket"}', value: 1 }
+
+  - name: an upgrade is not complete, and there is no backup
+    interval: 1m
+    input_series:
+      - { series: 'quorate_backup_age_seconds{job="quorate",instance="n1"}', values: "1000000x70" }
+      - { series: 'quorate_build_info{job="quorate",instance="n1",version="0.1.0"}', values: "1x70" }
+      - { series: 'quorate_build_info{job="quorate",instance="n2",version="0.2.0"}', values: "1x70" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateNoBackup",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateVersionsDiffer",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+
+  - name: another signer was found, so requests are refused, and its baker is denounced later
+    interval: 15s
+    input_series:
+      - { series: 'quorate_other_signer_level{job="quorate",instance="n1",key="tz1a"}', values: "0x4 900x40" }
+      - { series: 'quorate_other_signer_level{job="quorate",instance="n1",key="tz1b"}', values: "0x44" }
+      - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="disabled"}', values: "0x4 5+5x40" }
+      - { series: 'quorate_denunciations{job="quorate",instance="n1",key="tz1b"}', values: "0x36 1x8" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateOtherSigner",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
+      - expr: ALERTS{alertstate="firing",key="tz1b"}
+        eval_time: 10m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateDenounced",alertstate="firing",job="quorate",key="tz1b",severity="page"}', value: 1 }
+
+  - name: one baker misses every attestation, one a few, and one those of an outage that has its own alert
+    interval: 1m
+    input_series:
+      - { series: 'quorate_missed_attestations_total{job="quorate",instance="n1",key="tz1a"}', values: "0+10x40" }
+      - { series: 'quorate_missed_attestations_total{job="quorate",instance="n1",key="tz1b"}', values: "0x10 3x10 6x20" }
+      - { series: 'quorate_missed_attestations_total{job="other",instance="n1",key="tz1c"}', values: "0+10x40" }
+      - { series: 'quorate_ready{job="other",instance="n1"}', values: "0x5 1x35" }
+      - { series: 'quorate_witness_blind{job="quorate",instance="n1"}', values: "1x40" }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateMissesAttestations",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateWitnessBlind",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }

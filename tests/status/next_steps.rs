@@ -1,0 +1,200 @@
+//! What commands, the status and the page say about the next step.
+
+use std::fs;
+
+use cli::dev::deadline::wait_for;
+use node::admin::Status;
+use tezos::{Curve, PublicKey};
+
+use crate::support::new_node::NewNode;
+use crate::support::raw;
+use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, post};
+
+/// Creates a key that only node 1 has, and enrolls it. Returns its hash, and what was printed.
+async fn enroll_new_key(world: &World, first_level: u32) -> (String, String) {
+    let generated = world.quorate(1, &["key", "generate", "p256"]).await;
+    let (hash, public_key) = generated.split_once("  ").unwrap();
+    let chain = format!("{CHAIN}={first_level}");
+    let enroll = ["key", "enroll", public_key, "--chain", &chain, "--yes"];
+    (hash.to_owned(), world.quorate(1, &enroll).await)
+}
+
+/// Checks that `key check` on a node names each of these texts. Returns whether it succeeded.
+async fn checks(world: &World, id: u64, texts: &[&str]) -> bool {
+    let (passed, output) = world.said(id, &["key", "check"]).await;
+    for text in texts {
+        assert!(output.contains(text), "{text:?} is missing:\n{output}");
+    }
+    passed
+}
+
+#[tokio::test]
+async fn key_check_knows_the_last_change() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let (hash, enrolled) = enroll_new_key(&world, 1).await;
+    let missing = [
+        "node 1 can sign, node 2 cannot sign, node 3 cannot sign",
+        "node 3: this node does not have the secret key; run `quorate key import` there",
+    ];
+    for text in missing {
+        assert!(enrolled.contains(text), "{text:?} is missing:\n{enrolled}");
+    }
+    assert!(!checks(&world, 3, &missing).await);
+
+    let file = world.node(1).data_dir().join(format!("keys/{hash}.key"));
+    let file = file.display().to_string();
+    for id in [2, 3] {
+        let import = ["key", "import", "--file", &file];
+        world.quorate(id, &import).await;
+    }
+    let all = "node 1 can sign, node 2 can sign, node 3 can sign";
+    let complete = format!("{hash}  {all}");
+    for id in [2, 3, 2, 3] {
+        let disable = ["key", "disable", &hash, "--yes"];
+        world.quorate(1, &disable).await;
+        let (_, output) = world.said(id, &["key", "check"]).await;
+        assert!(!output.contains(&hash), "{output}");
+        world.quorate(1, &["key", "enable", &hash, "--yes"]).await;
+        assert!(checks(&world, id, &[&complete]).await);
+    }
+
+    restart(&mut world, 3).await;
+    assert!(checks(&world, 3, &[&complete]).await);
+
+    // Without a majority, the last change is unknown.
+    let config = world.node(3).config();
+    let text = fs::read_to_string(&config).unwrap();
+    let short = format!("times.operator_deadline_ms = 1500\n{text}");
+    fs::write(&config, short).unwrap();
+    world.kill(1);
+    world.kill(2);
+    restart(&mut world, 3).await;
+    assert!(!checks(&world, 3, &["no majority confirms"]).await);
+}
+
+/// Starts a node again, and waits only until it takes commands.
+async fn restart(world: &mut World, id: u64) {
+    world.kill(id);
+    world.start(id);
+    let look = || async { world.cluster.status(id).await.map_err(|error| error.to_string()) };
+    wait_for("the node to take commands", PATIENCE, look).await.unwrap();
+}
+
+/// Returns the output of `cluster status`.
+async fn status(world: &World, id: u64) -> String {
+    world.quorate(id, &["cluster", "status"]).await
+}
+
+/// Returns the page of a node as HTML.
+async fn page(world: &World, id: u64) -> String {
+    let port = world.node(id).ports().ops;
+    raw::exchange(port, &raw::get("/")).await.body
+}
+
+/// Sends a request as a load balancer does, and returns the error message.
+async fn refused_behind_balancer(world: &World, id: u64, key: &PublicKey, message: &[u8]) -> String {
+    let request = String::from_utf8(post(key, message)).unwrap();
+    let request = request.replacen("host:", "x-forwarded-for: 10.0.0.7\r\nhost:", 1);
+    let answer = raw::exchange(world.port(id), request.as_bytes()).await;
+    assert_eq!(answer.status, 409, "{answer:?}");
+    answer.message()
+}
+
+#[tokio::test]
+async fn status_and_page_say_whether_the_baker_gets_signatures() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let hash = key.hash().to_string();
+    let title = "ready to sign, but your baker has not asked yet";
+    let new = status(&world, 1).await;
+    assert!(new.starts_with(title), "{new}");
+    assert!(new.ends_with("1 of 3 nodes may fail now"), "{new}");
+    assert!(page(&world, 1).await.contains(title));
+
+    // Another baker uses the same key, through a follower.
+    let follower = world.followers().await[0];
+    let message = |baker| attestation(&key, level_round(1, 0), baker);
+    world.insist(&[follower], &key, &message(1)).await.signature();
+    let client = "10.0.0.7 (reported by the balancer";
+    let text = refused_behind_balancer(&world, follower, &key, &message(2)).await;
+    for part in [hash.as_str(), client] {
+        assert!(text.contains(part), "{part:?} is missing: {text}");
+    }
+    let title = "your baker gets signatures";
+    let (shown, html) = (status(&world, follower).await, page(&world, follower).await);
+    assert!(shown.starts_with(&format!("{title}: the last one ")), "{shown}");
+    assert!(html.contains(&format!("<h1>{title}</h1>")), "{html}");
+    let log = fs::read_to_string(world.node(follower).log()).unwrap();
+    let logged = log.lines().find(|line| line.contains("10.0.0.7"));
+    assert!(logged.is_some_and(|line| line.contains(&hash)), "{log}");
+    let conflict = format!("already signed with different data for key {hash}");
+    for text in [shown, html] {
+        for part in [client, &conflict] {
+            assert!(text.contains(part), "{part:?} is missing:\n{text}");
+        }
+    }
+
+    let (waits, _) = enroll_new_key(&world, 101).await;
+    let line = format!("not with every key: {waits} signs from level 101 on, in about ");
+    let shown = status(&world, 1).await;
+    assert!(shown.lines().next().unwrap().contains(&line), "{shown}");
+
+    for key in [&waits, &hash] {
+        world.quorate(1, &["key", "disable", key, "--yes"]).await;
+    }
+    // An unused key does not hide it.
+    enroll_new_key(&world, 1).await;
+    let next = format!("{hash} is disabled; if no other signer has it, run `quorate key enable {hash}`");
+    let line = format!("your baker gets no signatures: {next}");
+    let disabled = status(&world, 1).await;
+    assert_eq!(disabled.lines().next(), Some(line.as_str()), "{disabled}");
+    assert_eq!(disabled.lines().last(), Some(line.as_str()), "{disabled}");
+    let command = format!("<code>quorate key enable {hash}</code>");
+    assert!(page(&world, 1).await.contains(&command));
+}
+
+#[tokio::test]
+async fn a_replacement_ends_with_what_is_still_to_do() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    world.kill(3);
+    let Status { member, .. } = world.cluster.status(1).await.unwrap();
+    let no_keys = world.dir().join("no-keys");
+    fs::create_dir(&no_keys).unwrap();
+    let new = NewNode::start(4, world.dir(), &no_keys, &[member]).await;
+    let replace = ["cluster", "replace", "3", &new.member, "--yes"];
+    let output = world.quorate(1, &replace).await;
+    let (signer, ops) = (world.port(1), world.node(1).ports().ops);
+    for text in [
+        &format!("server n4 127.0.0.1:{signer} check port {ops}"),
+        &format!("\"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\", \"127.0.0.1:{ops}\""),
+        "node 4: this node does not have the secret key; run `quorate key import` there",
+    ] {
+        assert!(output.contains(text), "{text:?} is missing:\n{output}");
+    }
+    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+}
+
+#[tokio::test]
+async fn a_new_node_that_does_not_know_the_cluster_is_told_how_to_join() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    world.kill(3);
+    let keys = world.node(1).data_dir().join("keys");
+    let mut new = NewNode::start(4, world.dir(), &keys, &[]).await;
+    let replace = ["cluster", "replace", "3", &new.member, "--yes"];
+    let look = || async {
+        let status = status(&world, 1).await;
+        let join = status.split('`').find(|part| part.contains(" --again "));
+        join.map(str::to_owned).ok_or(status)
+    };
+    let join = tokio::select! {
+        early = world.quorate(1, &replace) => panic!("{early}"),
+        join = wait_for("the next command", PATIENCE, look) => join.unwrap(),
+    };
+    new.process.kill().unwrap();
+    let words: Vec<_> = join.split(' ').skip(1).collect();
+    let member = new.process.run(&words).await.unwrap();
+    new.process.start().unwrap();
+    let replace = ["cluster", "replace", "4", &member, "--yes"];
+    let output = world.quorate(1, &replace).await;
+    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+}

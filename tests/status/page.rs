@@ -1,0 +1,98 @@
+//! The page on the health port, in Chromium.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use tezos::Curve;
+use tokio::process::Command;
+
+use crate::support::world::{PATIENCE, World, attestation, directory, plan};
+
+/// Opens the page of a node on a small screen, and returns its content. Writes a screenshot, so that
+/// a person can look at it.
+pub(crate) async fn open(world: &World, id: u64, name: &str) -> String {
+    let profile = directory();
+    let screenshot = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png"));
+    let mut chromium = Command::from(test_kit::command("chromium"));
+    chromium.args([
+        "--headless",
+        "--disable-gpu",
+        "--disable-background-networking",
+        "--disable-component-update",
+        "--disable-quic",
+        "--disable-sync",
+        "--no-first-run",
+        "--enable-logging=stderr",
+        "--window-size=500,1600",
+        "--dump-dom",
+    ]);
+    // Chromium's sandbox does not work for root.
+    if rustix::process::geteuid().is_root() {
+        chromium.arg("--no-sandbox");
+    }
+    let output = chromium
+        .arg(format!("--user-data-dir={}", profile.path().display()))
+        .arg(format!("--screenshot={}", screenshot.display()))
+        .arg(world.node(id).ops_url())
+        .stdin(Stdio::null())
+        .output()
+        .await
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    // For example, a style that the content security policy forbids.
+    assert!(!errors.contains("CONSOLE"), "{errors}");
+    println!("{}", screenshot.display());
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Waits until the page of a node has a text, and returns the page.
+async fn shows(world: &World, id: u64, name: &str, text: &str) -> String {
+    wait_for(text, PATIENCE, || async {
+        let page = open(world, id, name).await;
+        match page.contains(text) {
+            true => Ok(page),
+            false => Err(page),
+        }
+    })
+    .await
+    .unwrap()
+}
+
+#[tokio::test]
+async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
+    let plan = Plan { signatures: "recorded", tokens: vec![1], ..plan(&[Curve::P256]) };
+    let mut world = World::create(plan, |_node| {}).await;
+    let key = world.key(Curve::P256);
+    let at = world.next_level_round();
+    let message = |baker| attestation(&key, at, baker);
+    world.ask(&[1], &key, &message(1)).await.signature();
+    shows(&world, 1, "healthy", "1 of 3 nodes may fail now").await;
+    let page = shows(&world, 1, "healthy", "attestation level 1 round 0, ").await;
+    let age = [" seconds ago</p>", " 1 second ago</p>"];
+    assert!(age.iter().any(|age| page.contains(age)), "{page}");
+    let title = "your baker gets signatures - Quorate";
+    assert!(page.contains(title), "{page}");
+    assert!(page.contains("Signed in the last hour: 1."), "{page}");
+
+    world.ask(&[1], &key, &message(2)).await.conflict();
+    shows(&world, 1, "conflict", "already signed with different data").await;
+
+    world.pull(1, true);
+    let page = shows(&world, 2, "no-hsm", "node 1 cannot sign with 1 of 1 keys").await;
+    assert!(page.contains("<code>quorate key check</code>"), "{page}");
+
+    world.kill(3);
+    world.start(3);
+    let page = shows(&world, 3, "restarted", "attestation level 1 round 0, ").await;
+    assert!(!page.contains("time unknown"), "{page}");
+
+    world.kill(3);
+    let next = attestation(&key, world.next_level_round(), 1);
+    world.insist(&[2], &key, &next).await.signature();
+    shows(&world, 2, "one-dead", "your baker gets signatures, but no other node may fail").await;
+    world.kill(1);
+    shows(&world, 2, "no-majority", "no majority: this node reaches 1 of 3 nodes").await;
+}

@@ -1,0 +1,225 @@
+//! A cluster notices another signer with its key, and never stops a key without one (R24).
+
+mod bakery;
+mod chain;
+mod runs;
+mod today;
+
+use std::fs;
+use std::path::Path;
+
+use cli::dev::deadline::wait_for;
+use cli::dev::message::consensus;
+use cli::dev::process::NodeProcess;
+use node::admin::Status;
+use tezos::{Curve, Kind, PublicKey, SecretKey};
+
+use self::bakery::{Bakery, LOOK, preattestation, watching};
+use self::chain::{Chain, Fault};
+use crate::cluster::power::reports;
+use crate::support::new_node::{NewNode, configure};
+use crate::support::world::{CHAIN, PATIENCE, level_round};
+
+#[tokio::test]
+async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
+    let mut bakery = Bakery::start(Curve::Bls12_381, 100, "audit_file = \"audit\"").await;
+    bakery.enroll(&["--head", &bakery.chain.head()]).await;
+    let silent = "signs from level 130, in about 3 minutes; no other signer seen so far";
+    bakery.shows(silent).await;
+    bakery.looked().await;
+    bakery.other_signs(102);
+    bakery.looked().await;
+    assert!(bakery.policy().await.enabled);
+
+    bakery.other_signs(103);
+    let bytes = preattestation(&bakery.key, 103, 1);
+    let signature = bakery.secret.sign(&bytes).to_string();
+    let evidence = format!("preattestation for level 103 round 0: {signature}");
+    bakery.shows(&evidence).await;
+    let nodes = bakery.world.cluster.nodes();
+    for name in ["node.log", "audit"] {
+        let texts = nodes.iter().map(|node| node.dir.join(name));
+        let text: String = texts.map(|file| fs::read_to_string(file).unwrap()).collect();
+        assert!(text.contains(&signature) && text.contains(&hex::encode(&bytes)));
+    }
+    let (_, check) = bakery.world.said(3, &["check"]).await;
+    assert!(check.contains("1. Another signer uses your key"), "{check}");
+    println!("{}", crate::status::page::open(&bakery.world, 3, "other-signer").await);
+
+    // The alert continues after a power cut.
+    let stored = || async {
+        let mut files = nodes.iter().map(NodeProcess::data_dir);
+        let has_all = files.all(|dir| dir.join("other-signers.json").exists());
+        has_all.then_some(()).ok_or_else(String::new)
+    };
+    wait_for("the files", PATIENCE, stored).await.unwrap();
+    bakery.restart_all().await;
+    let metric = format!("quorate_other_signer_level{{key=\"{}\"}}", bakery.hash);
+    for id in 1..=3 {
+        reports(&bakery.world, id, &format!("{metric} 103")).await;
+        let baking = bakery.get(id, "/baking").await;
+        assert!(baking.status == 503 && baking.body.contains("another signer"));
+    }
+    let next = preattestation(&bakery.key, 130, 0);
+    let refused = bakery.world.insist(&[1], &bakery.key, &next).await;
+    assert!(format!("{refused:?}").contains("is disabled"), "{refused:?}");
+
+    // The key has moved on purpose.
+    assert!(bakery.key("disable", &[]).await.0);
+    reports(&bakery.world, 1, &format!("{metric} 0")).await;
+}
+
+fn write_keys_file(file: &Path, key: &PublicKey) {
+    let policy = format!("signatures = \"recorded\"\nchains = {{ {CHAIN} = 7 }}");
+    fs::write(file, format!("[[key]]\npublic_key = \"{key}\"\n{policy}")).unwrap();
+}
+
+#[tokio::test]
+async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
+    let bakery = Bakery::start(Curve::P256, 100, "").await;
+    let file = bakery.world.dir().join("keys.toml");
+    write_keys_file(&file, &bakery.key);
+    let apply = ["key", "apply", file.to_str().unwrap(), "--yes"];
+    let enable = ["key", "enable", &bakery.hash, "--yes"];
+    bakery.world.quorate(1, &apply).await;
+    bakery.bake(100, &[Kind::Preattestation]).await;
+
+    // The baker asks for nothing. Then an operator or a script enables the key too early.
+    for (level, command) in [(110, enable), (120, apply), (130, enable)] {
+        bakery.looked().await;
+        bakery.other_signs(level);
+        let found = |status: &Status| status.keys[0].other_signer.is_some();
+        bakery.status(1, found).await;
+        bakery.chain.facts().fault = Fault::Restarts;
+        let (done, said) = bakery.world.said(1, &command).await;
+        assert!(!done && said.contains("must first stay silent"), "{said}");
+        bakery.chain.facts().fault = Fault::None;
+        let (done, said) = bakery.world.said(1, &command).await;
+        let silent = format!("stays silent until level {}", level + 30);
+        assert!(done && said.contains(&silent), "{said}");
+    }
+    let unchanged = async || bakery.world.quorate(1, &apply).await;
+    assert!(unchanged().await.contains("nothing to change"));
+    let early = preattestation(&bakery.key, 159, 0);
+    bakery.world.insist(&[1], &bakery.key, &early).await.conflict();
+    bakery.bake(160, &[Kind::Preattestation]).await;
+    assert!(unchanged().await.contains("nothing to change"));
+
+    // Without a finding, a baker need not wait for a broken octez-node.
+    bakery.chain.facts().fault = Fault::Restarts;
+    assert!(unchanged().await.contains("nothing to change"));
+    assert!(bakery.key("disable", &[]).await.0);
+    let (done, said) = bakery.key("enable", &[]).await;
+    assert!(done && said.contains("signs immediately"), "{said}");
+    bakery.bake(161, &[Kind::Preattestation]).await;
+    assert!(bakery.key("disable", &[]).await.0);
+    let (done, said) = bakery.key("enable", &["--head", &Chain::at(170).await.head()]).await;
+    assert!(done && said.contains("200, but another signer would not be seen"), "{said}");
+}
+
+#[tokio::test]
+async fn a_recovered_cluster_sees_that_the_old_one_signs_r24() {
+    let mut bakery = Bakery::start(Curve::Ed25519, 100, "").await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
+    bakery.bake(100, Kind::ALL).await;
+    let backup = bakery.world.dir().join("backup.json");
+    fs::write(&backup, bakery.world.quorate(1, &["watermarks", "export"]).await).unwrap();
+    (1..=3).for_each(|id| bakery.world.kill(id));
+    let process = configure(4, bakery.world.dir());
+    let text = fs::read_to_string(process.config()).unwrap();
+    let settings = watching(&bakery.chain, 100, &text).settings;
+    fs::write(process.config(), settings).unwrap();
+    let member = process.run(&["init"]).await.unwrap();
+    let keys = bakery.world.node(1).data_dir().join("keys");
+    let new = NewNode::start_with_keys(process, member, &keys).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    let recover = ["cluster", "recover", "--yes", "--watermarks", backup.to_str().unwrap()];
+    let said = new.runs(&recover).await;
+    assert!(said.contains("from level 201"), "{said}");
+    bakery.looked().await;
+    bakery.other_signs(174);
+    let stopped = || async {
+        let status = new.runs(&["cluster", "status"]).await;
+        status.starts_with("another signer uses your key").then_some(()).ok_or(status)
+    };
+    wait_for("the finding", PATIENCE, stopped).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
+    let bakery = Bakery::start(Curve::Ed25519, 90, "").await;
+    let (chain, hash) = (&bakery.chain, bakery.key.hash());
+    // The old signer has stopped at level 100. An octez-node that lags still gets its signatures.
+    chain.facts().fault = Fault::Lags;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=101")]).await;
+    for level in 91..=100 {
+        bakery.other_signs(level);
+        chain.asked("header", 4).await;
+    }
+    let stranger = SecretKey::generate(Curve::Ed25519).unwrap();
+    let faults =
+        [Fault::None, Fault::Hangs, Fault::Restarts, Fault::Floods, Fault::NoJson, Fault::OtherChain, Fault::Lags];
+    for (level, fault) in (101..).step_by(2).zip(faults) {
+        bakery.bake(level, Kind::ALL).await;
+        let (at, old) = (level_round(level + 1, 0), preattestation(&bakery.key, 70, 1));
+        let next = preattestation(&bakery.key, level + 1, 1);
+        let elsewhere = consensus(hash.curve(), Kind::Preattestation, tezos::ChainId::MAINNET, at, 1);
+        chain.inject(hash, &old, &bakery.secret.sign(&old));
+        chain.inject(hash, &next, &stranger.sign(&next));
+        chain.inject(hash, &next, &bakery.secret.sign(&old));
+        chain.inject(hash, &next, &bakery.secret.sign(&elsewhere));
+        chain.facts().fault = fault;
+        match fault {
+            Fault::Hangs => chain.asked(LOOK, 1).await,
+            _ => bakery.looked().await,
+        }
+        if matches!(fault, Fault::Restarts | Fault::Floods | Fault::NoJson) {
+            bakery.shows("obody looks for another signer").await;
+        }
+        bakery.bake(level + 1, Kind::ALL).await;
+    }
+    assert_eq!(bakery.policy().await.generation, 1);
+}
+
+/// A head that is far too low refuses nothing, and one that is far too high hides nothing for long.
+#[tokio::test]
+async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
+    let bakery = Bakery::start(Curve::Ed25519, 114, "").await;
+    let chain = &bakery.chain;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=101")]).await;
+    bakery.bake(114, Kind::ALL).await;
+    for lie in [5, 1_000_000] {
+        chain.facts().level = lie;
+        for id in 1..=3 {
+            reports(&bakery.world, id, &format!("quorate_chain_head_level {lie}")).await;
+        }
+        let next = preattestation(&bakery.key, 115, 0);
+        bakery.world.insist(&[1], &bakery.key, &next).await.signature();
+    }
+    assert_eq!(bakery.policy().await.generation, 1);
+    assert!(bakery.key("edit", &["--ballot", "yay"]).await.0);
+    bakery.looked().await;
+    chain.facts().level = 116;
+    reports(&bakery.world, bakery.world.leader().await, "quorate_chain_head_level 116").await;
+    chain.asked(LOOK, 45).await;
+    bakery.other_signs(120);
+    bakery.shows("another signer uses your key").await;
+}
+
+#[tokio::test]
+async fn a_cluster_says_that_it_would_not_see_another_signer_r24() {
+    let bakery = Bakery::start(Curve::Secp256k1, 100, "").await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=100")]).await;
+    let level = std::cell::Cell::new(100);
+    for (fault, is_blind) in [(Fault::NoMempool, true), (Fault::None, false)] {
+        bakery.chain.facts().fault = fault;
+        let bake = || async {
+            bakery.bake(level.replace(level.get() + 1), &[Kind::Preattestation]).await;
+            tokio::time::sleep(std::time::Duration::from_millis(90)).await; // the time of a level
+            let reason = bakery.status(1, |_| true).await.not_watched;
+            let says_so = reason.as_ref().is_some_and(|it| it.contains("with a mempool"));
+            (says_so == is_blind).then_some(()).ok_or_else(|| format!("{reason:?}"))
+        };
+        wait_for("the reason", PATIENCE * 2, bake).await.unwrap();
+    }
+}

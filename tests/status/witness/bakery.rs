@@ -1,0 +1,138 @@
+//! A cluster with one key, its octez-node, and another signer with the same key.
+
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use cli::dev::message::consensus;
+use cli::dev::process::NodeProcess;
+use node::admin::{KeyPolicyReport, Status};
+use node::config::PasswordSource;
+use tezos::{Curve, Kind, PublicKey, SecretKey};
+
+use super::chain::Chain;
+use crate::support::raw;
+use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
+
+/// The end of the path of a look into the mempool.
+pub(super) const LOOK: &str = "pending_operations";
+
+/// Plans a cluster without keys that looks at the chain each `interval_ms`.
+pub(super) fn watching(chain: &Chain, interval_ms: u64, more: &str) -> Plan {
+    let head = chain.head();
+    let settings = format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
+    Plan { settings: settings.leak(), ..plan(&[]) }
+}
+
+/// Gives a stopped node these keys.
+pub(super) fn store(node: &NodeProcess, secrets: &[SecretKey]) {
+    let password = PasswordSource::File(node.dir.join("../password"));
+    for secret in secrets {
+        let encrypted = secret.encrypt(password.read().unwrap().as_bytes()).unwrap();
+        let dir = node.data_dir().join("keys");
+        node::keys::file::write(&dir, secret.public_key(), &encrypted).unwrap();
+    }
+}
+
+pub(super) fn preattestation(key: &PublicKey, level: u32, content: u64) -> Vec<u8> {
+    let at = level_round(level, 0);
+    consensus(key.curve(), Kind::Preattestation, CHAIN, at, content)
+}
+
+/// A cluster with one key, and its octez-node.
+pub(super) struct Bakery {
+    pub(super) world: World,
+    pub(super) chain: Chain,
+    pub(super) secret: SecretKey,
+    pub(super) key: PublicKey,
+    pub(super) hash: String,
+}
+
+impl Bakery {
+    /// Starts a cluster whose minutes take 1.2 seconds. `$URL` in the settings is that of the octez-node.
+    pub(super) async fn start(curve: Curve, level: u32, settings: &str) -> Self {
+        let chain = Chain::at(level).await;
+        let secrets = [SecretKey::generate(curve).unwrap()];
+        let plan = watching(&chain, 100, &settings.replace("$URL", &chain.url));
+        let world = World::create(plan, |node| store(node, &secrets)).await;
+        let [secret] = secrets;
+        let key = secret.public_key().clone();
+        Self { hash: key.hash().to_string(), world, chain, secret, key }
+    }
+
+    /// Runs `quorate key` with this key. Returns whether it succeeded, and its output.
+    pub(super) async fn key(&self, command: &str, options: &[&str]) -> (bool, String) {
+        let words = [&["key", command, &self.hash, "--yes"], options].concat();
+        self.world.said(2, &words).await
+    }
+
+    pub(super) async fn enroll(&self, options: &[&str]) {
+        let (done, said) = self.key("enroll", options).await;
+        assert!(done, "{said}");
+    }
+
+    /// Lets the chain reach a level, at which another signer signs.
+    pub(super) fn other_signs(&self, level: u32) {
+        let bytes = preattestation(&self.key, level, 1);
+        self.chain.facts().level = level;
+        let signature = self.secret.sign(&bytes);
+        self.chain.inject(self.key.hash(), &bytes, &signature);
+    }
+
+    /// Lets the chain reach a level, and the cluster sign these messages for it.
+    pub(super) async fn bake(&self, level: u32, kinds: &[Kind]) {
+        self.chain.facts().level = level;
+        for kind in kinds {
+            let bytes = consensus(self.key.curve(), *kind, CHAIN, level_round(level, 0), 0);
+            let signed = self.world.insist(&[1, 2, 3], &self.key, &bytes).await;
+            let signature = signed.signature();
+            if *kind == Kind::Preattestation {
+                self.chain.inject(self.key.hash(), &bytes, &signature);
+            }
+        }
+    }
+
+    pub(super) async fn policy(&self) -> KeyPolicyReport {
+        let mut reports = self.world.cluster.key_reports(1).await.unwrap();
+        reports.remove(0).enrolled.unwrap()
+    }
+
+    /// Waits until the status of a node is as expected.
+    pub(super) async fn status(&self, id: u64, fits: impl Fn(&Status) -> bool) -> Status {
+        let look = || async {
+            let status = self.world.cluster.status(id).await;
+            let status = status.map_err(|error| error.to_string())?;
+            match fits(&status) {
+                true => Ok(status),
+                false => Err(format!("{status:#?}")),
+            }
+        };
+        wait_for("the status", PATIENCE, look).await.unwrap()
+    }
+
+    /// Waits until `cluster status` and the page of each node have a text.
+    pub(super) async fn shows(&self, text: &str) {
+        for id in 1..=3 {
+            let look = || async {
+                let (_, status) = self.world.said(id, &["cluster", "status"]).await;
+                let both = [status, self.get(id, "/").await.body];
+                let lacks = both.into_iter().find(|shown| !shown.contains(text));
+                lacks.map_or(Ok(()), Err)
+            };
+            wait_for(text, PATIENCE, look).await.unwrap();
+        }
+    }
+
+    pub(super) async fn get(&self, id: u64, path: &str) -> raw::Answer {
+        raw::exchange(self.world.node(id).ports().ops, &raw::get(path)).await
+    }
+
+    /// Waits until the leader has looked several times. Each look ends before the next one begins.
+    pub(super) async fn looked(&self) {
+        self.chain.asked(LOOK, 3).await;
+    }
+
+    pub(super) async fn restart_all(&mut self) {
+        (1..=3).for_each(|id| self.world.kill(id));
+        (1..=3).for_each(|id| self.world.start(id));
+        self.world.ready().await;
+    }
+}

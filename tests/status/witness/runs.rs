@@ -1,0 +1,245 @@
+//! Runs on a chain that grows with the clock, with random times. `make test-witness` has a hundred of each kind.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::env;
+use std::time::Duration;
+
+use cli::dev::cluster::Cluster;
+use cli::dev::config::Plan;
+use client::Client;
+use futures_util::future::join_all;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use tezos::{Curve, Kind, PublicKey, SecretKey};
+use tokio::time::{Instant, interval, sleep};
+
+use super::bakery::{Bakery, LOOK, preattestation, store, watching};
+use super::chain::Chain;
+use crate::support::world::{CHAIN, CURVES, World, plan};
+
+/// The number of runs of each kind. With it, a look takes five sixths of a level, as on Mainnet. Without
+/// it, levels are longer, so that a busy machine misses nothing.
+const RUNS: &str = "QUORATE_WITNESS_RUNS";
+
+/// How many keys have a run at the same time.
+const KEYS: usize = 5;
+
+/// Who else has the keys.
+enum Other {
+    Signer,
+    Cluster(Client),
+    /// The old signer was stopped in time.
+    Nobody,
+}
+
+struct Runs {
+    world: World,
+    chain: Chain,
+    secrets: Vec<SecretKey>,
+    level_time: Duration,
+    rounds: usize,
+    dice: RefCell<ChaCha8Rng>,
+}
+
+/// What happened to one key in one run.
+#[derive(Default)]
+struct Signed {
+    own: BTreeSet<u32>,
+    other: BTreeSet<u32>,
+    /// The level at which the key was first refused as disabled.
+    stopped: Option<u32>,
+}
+
+impl Runs {
+    async fn start(seed: u64) -> Self {
+        let runs: Option<usize> = env::var(RUNS).ok().map(|runs| runs.parse().unwrap());
+        let (interval_ms, level_ms) = runs.map_or((100, 400), |_| (250, 300));
+        let chain = Chain::at(1000).await;
+        let curves = CURVES.into_iter().cycle().take(KEYS);
+        let secrets: Vec<_> = curves.map(|it| SecretKey::generate(it).unwrap()).collect();
+        let plan = watching(&chain, interval_ms, "");
+        Self {
+            world: World::create(plan, |node| store(node, &secrets)).await,
+            chain,
+            secrets,
+            level_time: Duration::from_millis(level_ms),
+            rounds: runs.map_or(1, |runs| runs.div_ceil(KEYS)),
+            dice: RefCell::new(ChaCha8Rng::seed_from_u64(seed)),
+        }
+    }
+
+    fn hashes(&self) -> Vec<String> {
+        let keys = self.secrets.iter().map(SecretKey::public_key);
+        keys.map(|key| key.hash().to_string()).collect()
+    }
+
+    fn draw(&self, last: u32) -> u32 {
+        self.dice.borrow_mut().random_range(0..=last)
+    }
+
+    /// Runs all rounds. Returns for each run the levels between the other signer's first signature and the stop.
+    async fn play(&mut self, other: &Other) -> Vec<u32> {
+        let mut delays = Vec::new();
+        for round in 0..self.rounds {
+            let first = self.enable(round).await;
+            let all = self.bake(other, first).await;
+            let reports = self.world.cluster.key_reports(1).await.unwrap();
+            let enabled = reports.iter().filter(|key| key.enrolled.as_ref().unwrap().enabled);
+            let is_alone = matches!(other, Other::Nobody);
+            assert_eq!(enabled.count(), if is_alone { KEYS } else { 0 }, "{round}");
+            for signed in all {
+                assert_eq!(signed.own.is_empty(), !is_alone, "{:?}", signed.own);
+                assert!(signed.own.is_disjoint(&signed.other));
+                let began = *signed.other.first().unwrap();
+                delays.extend(signed.stopped.map(|stopped| stopped - began));
+            }
+        }
+        delays.sort_unstable();
+        delays
+    }
+
+    /// Enrolls or enables all keys in turns, and returns their first level.
+    async fn enable(&self, round: usize) -> u32 {
+        let (hashes, head) = (self.hashes(), self.chain.head());
+        for hash in &hashes {
+            if round > 0 {
+                self.world.quorate(1, &["key", "disable", hash, "--yes"]).await;
+            }
+            let words = match round % 2 {
+                0 => vec!["key", "enroll", hash, "--yes", "--head", &head],
+                _ => vec!["key", "enable", hash, "--yes"],
+            };
+            self.world.quorate(1, &words).await;
+        }
+        self.chain.facts().level + 30
+    }
+
+    /// Lets the chain grow until the cluster signs, or until all keys have stopped. The leader is killed once.
+    async fn bake(&mut self, other: &Other, first: u32) -> Vec<Signed> {
+        let is_alone = matches!(other, Other::Nobody);
+        let (head, last) = (first - 30, first + if is_alone { 12 } else { 3 });
+        let kill_at = if is_alone { first - 3 } else { head } + self.draw(10);
+        let begins: Vec<u32> = (0..KEYS).map(|_| head + self.draw(8)).collect();
+        let mut all: Vec<Signed> = (0..KEYS).map(|_| Signed::default()).collect();
+        sleep(self.level_time * self.draw(100) / 100).await;
+        let mut levels = interval(self.level_time);
+        levels.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        for level in head + 1..=last {
+            levels.tick().await;
+            self.chain.facts().level = level;
+            if level == kill_at {
+                let leader = self.world.leader().await;
+                self.world.kill(leader);
+                self.world.start(leader);
+            }
+            let keys = self.secrets.iter().zip(&begins).zip(&mut all);
+            let turns = keys.map(|((secret, begins), signed)| {
+                let other_signs = match is_alone {
+                    true => level <= head + 2,
+                    false => level >= *begins && self.draw(9) < 8,
+                };
+                self.level(secret, level, other_signs.then_some(other), signed)
+            });
+            join_all(turns).await;
+            if all.iter().all(|signed| signed.stopped.is_some()) {
+                break;
+            }
+        }
+        self.world.ready().await;
+        all
+    }
+
+    /// Lets both bakers of a key ask for different messages at one level.
+    async fn level(&self, secret: &SecretKey, level: u32, other: Option<&Other>, signed: &mut Signed) {
+        let key = secret.public_key();
+        let [own, theirs] = [0, 1].map(|content| preattestation(key, level, content));
+        let signature = match other {
+            Some(Other::Cluster(client)) => client.sign(key, &theirs).await.ok(),
+            Some(Other::Signer | Other::Nobody) => Some(secret.sign(&theirs)),
+            None => None,
+        };
+        if let Some(signature) = signature {
+            self.chain.inject(key.hash(), &theirs, &signature);
+            signed.other.insert(level);
+        }
+        match self.world.client(&[1, 2, 3]).sign(key, &own).await {
+            Ok(signature) => {
+                self.chain.inject(key.hash(), &own, &signature);
+                signed.own.insert(level);
+            }
+            Err(error) if error.to_string().contains("is disabled") => {
+                signed.stopped.get_or_insert(level);
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+fn print(other: &str, delays: &[u32]) {
+    let (runs, median, longest) = (delays.len(), delays[delays.len() / 2], delays[delays.len() - 1]);
+    println!("{other}: found in {runs} runs, after {median} levels in the median, {longest} at most");
+}
+
+#[tokio::test]
+async fn a_second_signer_is_found_before_the_first_signature_r24() {
+    print("a second signer", &Runs::start(1).await.play(&Other::Signer).await);
+}
+
+#[tokio::test]
+async fn a_second_cluster_stops_and_the_first_one_continues_r24() {
+    let mut runs = Runs::start(2).await;
+    let dir = runs.world.dir().join("first");
+    std::fs::create_dir(&dir).unwrap();
+    let plan =
+        Plan { dir: dir.canonicalize().unwrap(), settings: watching(&runs.chain, 250, "").settings, ..plan(&[]) };
+    let mut first = Cluster::create(&plan).await.unwrap();
+    first.nodes().iter().for_each(|node| store(node, &runs.secrets));
+    first.start().await.unwrap();
+    let (hashes, chain) = (runs.hashes(), format!("{CHAIN}=1000"));
+    let mut enroll = vec!["key", "enroll", "--yes", "--chain", &chain];
+    enroll.extend(hashes.iter().map(String::as_str));
+    first.nodes()[0].run(&enroll).await.unwrap();
+    let other = Other::Cluster(first.client(&[1, 2, 3]).unwrap());
+    print("a second cluster", &runs.play(&other).await);
+    let reports = first.key_reports(1).await.unwrap();
+    assert!(reports.iter().all(|key| key.enrolled.as_ref().unwrap().enabled));
+}
+
+#[tokio::test]
+async fn no_key_is_disabled_without_a_second_signer_r24() {
+    let mut runs = Runs::start(3).await;
+    assert_eq!(runs.play(&Other::Nobody).await, [0; 0]);
+    assert!(runs.chain.requests(LOOK) > 0);
+    println!("no other signer: nothing disabled in {} runs", runs.rounds * KEYS);
+}
+
+/// The bakers have a turn at every level, at half of them, and never. Levels take 120 ms instead of 6 s.
+#[tokio::test]
+async fn the_requests_of_a_day_have_less_than_20_mb() {
+    let bakery = Bakery::start(Curve::Bls12_381, 1000, "").await;
+    let (chain, key): (&Chain, &PublicKey) = (&bakery.chain, &bakery.key);
+    chain.facts().baker = Some((key.hash(), key.hash()));
+    bakery.enroll(&["--chain", &format!("{CHAIN}=900")]).await;
+    let level_time = Duration::from_millis(120);
+    let (mut levels, mut dice) = (interval(level_time), ChaCha8Rng::seed_from_u64(4));
+    let count = if env::var(RUNS).is_ok() { 400 } else { 100 };
+    // The nodes first learn how fast the chain is.
+    for (turns, count) in [(None, 30), (Some(1.0), count), (Some(0.5), count), (Some(0.0), count)] {
+        chain.facts().traffic.clear();
+        let started = Instant::now();
+        for _ in 0..count {
+            levels.tick().await;
+            let level = chain.facts().level + 1;
+            let has_turn = dice.random_bool(turns.unwrap_or(1.0));
+            bakery.bake(level, if has_turn { &[Kind::Preattestation] } else { &[] }).await;
+        }
+        let Some(turns) = turns else { continue };
+        let traffic = chain.facts().traffic.clone();
+        let per_day = |sum: u64| u128::from(sum) * 14_400 * level_time.as_millis() / started.elapsed().as_millis();
+        let requests = per_day(traffic.values().map(|(count, _)| count).sum());
+        let kilobytes = per_day(traffic.values().map(|(_, bytes)| bytes).sum()) / 1000;
+        println!("a turn at {turns} of the levels: {requests} requests and {kilobytes} kB a day, {traffic:?}");
+        assert!(kilobytes < 20_000, "{traffic:?}");
+    }
+}

@@ -1,0 +1,170 @@
+//! What was signed and missed, and the heartbeats that stop when the baker needs attention.
+
+use std::fs;
+
+use tezos::{Curve, Kind};
+
+use super::bakery::Bakery;
+use super::chain::{CYCLE, Fault};
+use crate::cluster::power::reports;
+use crate::support::world::{CHAIN, World, attestation, level_round};
+
+const DELEGATE: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
+#[tokio::test]
+async fn every_node_shows_what_was_due_signed_and_missed() {
+    let first = 2 * CYCLE - 20;
+    let mut bakery = Bakery::start(Curve::Bls12_381, first + 2, "").await;
+    {
+        let mut facts = bakery.chain.facts();
+        facts.baker = Some((DELEGATE.parse().unwrap(), bakery.key.hash()));
+        facts.rights = Some(vec![first + 3, first + 5, first + 6, first + 19]);
+        facts.made = vec![first + 3, first + 6, 2 * CYCLE];
+    }
+    let chain = format!("{CHAIN}={first}");
+    bakery.enroll(&["--chain", &chain, "--role", "consensus"]).await;
+    for level in first + 2..first + 10 {
+        bakery.bake(level, &[Kind::Attestation, Kind::Attestation]).await;
+    }
+    bakery.shows("today 8 attestations, 0 missed; 2 of 3 blocks").await;
+    bakery.chain.facts().missed = 3;
+    let leader = bakery.world.leader().await;
+    let missed = format!("quorate_missed_attestations_total{{key=\"{}\"}} 3", bakery.hash);
+    reports(&bakery.world, leader, &missed).await;
+    bakery.shows("today 8 attestations, 3 missed; 2 of 3 blocks").await;
+
+    // The next leader continues, and the old one learns it.
+    bakery.world.kill(leader);
+    bakery.bake(first + 10, &[Kind::Attestation]).await;
+    bakery.world.start(leader);
+    bakery.world.ready().await;
+    bakery.shows("today 9 attestations, 3 missed; 2 of 3 blocks").await;
+    println!("{}", crate::status::page::open(&bakery.world, leader, "today").await);
+
+    // In the next cycle, the octez-node hides the rights.
+    {
+        let mut facts = bakery.chain.facts();
+        (facts.level, facts.missed, facts.rights) = (2 * CYCLE, 0, None);
+    }
+    bakery.bake(2 * CYCLE, Kind::ALL).await;
+    bakery.chain.facts().level += 2;
+    bakery.shows("today 1 attestation, 0 missed; 1 block").await;
+    bakery.restart_all().await;
+    bakery.shows("today at least ").await;
+}
+
+#[tokio::test]
+async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = world.key(Curve::Ed25519);
+    let message = attestation(&key, level_round(5, 0), 0);
+    world.insist(&[1], &key, &message).await.signature();
+    let look = || async {
+        let status = world.quorate(2, &["cluster", "status"]).await;
+        let counts = status.contains(&format!("{}  today 1 attestation; 0 blocks", key.hash()));
+        let lacks = status.contains("has no `octez_node` in node.toml");
+        (counts && lacks).then_some(()).ok_or(status)
+    };
+    let shown = cli::dev::deadline::wait_for("the counts", crate::support::world::PATIENCE, look);
+    shown.await.unwrap();
+}
+
+impl Bakery {
+    /// Waits until every node says that all is well, and for a heartbeat.
+    async fn is_well(&self) {
+        for id in 1..=3 {
+            self.status(id, |status| status.not_baking.is_none()).await;
+        }
+        self.chain.asked("secret", 1).await;
+        assert_eq!(self.get(1, "/baking").await.status, 200);
+    }
+
+    /// Waits until a node names this reason, and checks that two minutes have no heartbeat.
+    async fn is_silent(&self, id: u64, reason: &str) {
+        let says = |status: &node::admin::Status| {
+            let text = status.not_baking.as_ref();
+            text.is_some_and(|text| text.contains(reason))
+        };
+        self.status(id, says).await;
+        let answer = self.get(id, "/baking").await;
+        assert_eq!(answer.status, 503, "{}", answer.body);
+        // One may be on its way. Each node asks for the head at each interval, because the chain stands still.
+        self.chain.asked("header", 12).await;
+        let before = self.chain.requests("secret");
+        let nodes = self.world.cluster.nodes().iter();
+        let running = nodes.filter(|node| node.pid().is_some()).count();
+        self.chain.asked("header", 24 * u64::try_from(running).unwrap()).await;
+        assert_eq!(self.chain.requests("secret"), before, "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn heartbeats_stop_when_the_baker_needs_attention() {
+    let url = "heartbeat_url = \"$URL/ping/secret?status=up&msg=OK\"";
+    let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
+    let hash = bakery.key.hash();
+    bakery.chain.facts().baker = Some((hash, hash));
+    let leader = bakery.world.leader().await;
+    bakery.is_silent(leader, "no key may sign").await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
+    bakery.bake(100, Kind::ALL).await;
+    bakery.is_well().await;
+
+    // A small baker has no turn for six minutes. Then it has one, and is off.
+    bakery.chain.asked("secret", 6).await;
+    bakery.chain.facts().missed = 1;
+    bakery.is_silent(leader, "check that your baker runs").await;
+    bakery.shows("attestations are missed").await;
+    bakery.bake(101, Kind::ALL).await;
+    bakery.is_well().await;
+
+    bakery.chain.facts().denunciations = 1;
+    bakery.is_silent(leader, "denounced").await;
+    let denounced = format!("quorate_denunciations{{key=\"{hash}\"}} 1");
+    reports(&bakery.world, 2, &denounced).await;
+    bakery.chain.facts().denunciations = 0;
+    bakery.is_well().await;
+
+    // The octez-node is stuck, so the baker asks for nothing, and nothing counts as missed.
+    bakery.chain.facts().fault = Fault::Stuck;
+    bakery.is_silent(leader, ": no signature for").await;
+    bakery.shows("the octez-node is not synced").await;
+    bakery.chain.facts().fault = Fault::None;
+    bakery.bake(102, Kind::ALL).await;
+    bakery.is_well().await;
+
+    let leader = bakery.world.leader().await;
+    for follower in bakery.world.followers().await {
+        bakery.world.kill(follower);
+    }
+    bakery.is_silent(leader, "no majority").await;
+}
+
+#[tokio::test]
+async fn a_companion_key_alone_does_not_bake() {
+    let bakery = Bakery::start(Curve::Bls12_381, 100, "").await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=90"), "--role", "companion"]).await;
+    bakery.shows("its consensus key is not enabled").await;
+    assert_eq!(bakery.get(1, "/baking").await.status, 503);
+}
+
+#[tokio::test]
+async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
+    let url = "heartbeat_url = \"$URL/ping/refused\"";
+    let mut bakery = Bakery::start(Curve::Ed25519, 100, url).await;
+    bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
+    let leader = bakery.world.leader().await;
+    let failed = format!("heartbeat_url has no effect now: {} answers 404", bakery.chain.url);
+    let status = bakery.status(leader, |status| status.warnings.concat().contains(&failed));
+    let log = || fs::read_to_string(bakery.world.node(leader).log()).unwrap();
+    assert!(!format!("{:?} {}", status.await, log()).contains("ping/"));
+
+    let follower = bakery.world.followers().await[0];
+    let config = bakery.world.node(follower).config();
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(config, text.replace("heartbeat_url", "# heartbeat_url")).unwrap();
+    bakery.world.kill(follower);
+    bakery.world.start(follower);
+    bakery.world.ready().await;
+    bakery.shows(&format!(" on node {follower}, so you get a false alarm")).await;
+}

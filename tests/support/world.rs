@@ -1,0 +1,321 @@
+//! A cluster for one test: three real processes in a temporary directory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::message::consensus;
+use cli::dev::process::NodeProcess;
+use cli::dev::{cluster::Cluster, config::Plan};
+use client::{Client, ClientError};
+use tempfile::TempDir;
+use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKey, Round, Signature};
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::support::checker::Checker;
+use crate::support::raw;
+
+/// Runs one cluster at a time under plain `cargo test`, which knows nothing about their load.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+pub(crate) const CHAIN: ChainId = ChainId(*b"test");
+
+pub(crate) const CURVES: [Curve; 4] = [Curve::Ed25519, Curve::Secp256k1, Curve::P256, Curve::Bls12_381];
+
+/// How long a test waits for an expected event.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) struct World {
+    pub(crate) cluster: Cluster,
+    pub(crate) checker: Arc<Checker>,
+    level: u32,
+    // **Invariant:** these are dropped in this order, after the cluster.
+    dir: TempDir,
+    _turn: MutexGuard<'static, ()>,
+}
+
+/// The result of a request.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    Signed(Signature),
+    /// Refused, with the HTTP status and the error message.
+    Refused(u16, String),
+    /// No node could decide.
+    Failure(#[expect(dead_code, reason = "read when a test fails and shows it")] String),
+}
+
+impl Outcome {
+    pub(crate) fn signature(self) -> Signature {
+        match self {
+            Self::Signed(signature) => signature,
+            other => panic!("not signed: {other:?}"),
+        }
+    }
+
+    /// Returns the error message of a response with status 409.
+    pub(crate) fn conflict(self) -> String {
+        match self {
+            Self::Refused(409, words) => words,
+            other => panic!("not refused with 409: {other:?}"),
+        }
+    }
+}
+
+impl World {
+    pub(crate) async fn of(curves: &[Curve]) -> Self {
+        Self::create(plan(curves), |_node| {}).await
+    }
+
+    /// Starts a cluster. `settings` are lines for every `node.toml`.
+    pub(crate) async fn with(curves: &[Curve], signatures: &'static str, settings: &'static str) -> Self {
+        let plan = Plan { signatures, settings, ..plan(curves) };
+        Self::create(plan, |_node| {}).await
+    }
+
+    /// Starts a cluster in a new directory. Calls `prepare` for each node before it starts.
+    pub(crate) async fn create(plan: Plan, prepare: impl Fn(&NodeProcess)) -> Self {
+        let mut world = Self::stopped(plan, |_dir| {}).await;
+        world.cluster.nodes().iter().for_each(prepare);
+        let started = world.cluster.start().await;
+        started.unwrap_or_else(|error| panic!("{error}"));
+        world
+    }
+
+    /// Creates the files of a cluster in a new directory, but for those that `fill` writes there.
+    pub(crate) async fn stopped(plan: Plan, fill: impl FnOnce(&Path)) -> Self {
+        if !plan.tokens.is_empty() && shim_faults::softhsm().is_none() {
+            test_kit::cannot_run("SoftHSM is not installed");
+        }
+        let turn = TURN.lock().await;
+        let dir = directory();
+        fill(dir.path());
+        let plan = Plan { dir: dir.path().canonicalize().unwrap(), ..plan };
+        let created = Cluster::create(&plan).await;
+        Self {
+            cluster: created.unwrap_or_else(|error| panic!("{error}")),
+            checker: Arc::default(),
+            level: 1,
+            dir,
+            _turn: turn,
+        }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub(crate) fn key(&self, curve: Curve) -> PublicKey {
+        let mut keys = self.cluster.keys().iter();
+        keys.find(|key| key.curve() == curve).unwrap().clone()
+    }
+
+    /// Returns a level and round above all earlier ones.
+    pub(crate) fn next_level_round(&mut self) -> LevelRound {
+        let level_round = level_round(self.level, 0);
+        self.level += 1;
+        level_round
+    }
+
+    pub(crate) fn client(&self, ids: &[u64]) -> Client {
+        self.cluster.client(ids).unwrap()
+    }
+
+    pub(crate) fn node(&self, id: u64) -> &NodeProcess {
+        let mut nodes = self.cluster.nodes().iter();
+        nodes.find(|node| node.id() == id).unwrap()
+    }
+
+    pub(crate) fn port(&self, id: u64) -> u16 {
+        self.node(id).ports().signer
+    }
+
+    pub(crate) async fn leader(&self) -> u64 {
+        self.cluster.leader().await.unwrap()
+    }
+
+    /// Returns the running followers.
+    pub(crate) async fn followers(&self) -> Vec<u64> {
+        let leader = self.leader().await;
+        (1..=3).filter(|id| *id != leader).collect()
+    }
+
+    pub(crate) fn kill(&mut self, id: u64) {
+        self.cluster.node(id).unwrap().kill().unwrap();
+    }
+
+    pub(crate) fn start(&mut self, id: u64) {
+        self.cluster.node(id).unwrap().start().unwrap();
+    }
+
+    pub(crate) async fn ready(&mut self) {
+        self.cluster.ready().await.unwrap();
+    }
+
+    /// Sends a request to these nodes once. The checker sees the signature.
+    pub(crate) async fn ask(&self, ids: &[u64], key: &PublicKey, message: &[u8]) -> Outcome {
+        ask(&self.client(ids), &self.checker, key, message).await
+    }
+
+    /// Sends a request to these nodes until one of them decides.
+    pub(crate) async fn insist(&self, ids: &[u64], key: &PublicKey, message: &[u8]) -> Outcome {
+        insist(&self.client(ids), &self.checker, key, message).await
+    }
+
+    /// Runs a `quorate` command on a node. Returns its output.
+    pub(crate) async fn quorate(&self, id: u64, words: &[&str]) -> String {
+        let done = self.node(id).run(words).await;
+        done.unwrap_or_else(|fault| panic!("{fault}"))
+    }
+
+    /// Runs a `quorate` command on a node. Returns whether it succeeded, and its output.
+    pub(crate) async fn said(&self, id: u64, words: &[&str]) -> (bool, String) {
+        let config = self.node(id).config();
+        let mut command = tokio::process::Command::new(quorate());
+        let done = command.args(words).arg("--config").arg(config).output();
+        let done = done.await.unwrap();
+        let said = [done.stdout, done.stderr].concat();
+        (done.status.success(), String::from_utf8(said).unwrap())
+    }
+
+    /// Removes the token of a node, or puts it back.
+    pub(crate) fn pull(&self, id: u64, away: bool) {
+        let here = self.node(id).dir.join("tokens");
+        let there = here.with_extension("away");
+        let (from, to) = if away { (here, there) } else { (there, here) };
+        std::fs::rename(from, to).unwrap();
+    }
+
+    /// Waits until a node reports that it can sign with these keys.
+    pub(crate) async fn can_sign(&self, id: u64, keys: &[PublicKey]) {
+        let look = || async {
+            let status = self.cluster.status(id).await;
+            let nodes = status.map_err(|error| error.to_string())?.nodes;
+            let own = nodes.iter().find(|node| node.id == id).unwrap();
+            let able = |key: &PublicKey| own.can_sign.get(&key.hash()) == Some(&true);
+            match keys.iter().all(able) {
+                true => Ok(()),
+                false => Err(format!("node {id} reports {:?}", own.can_sign)),
+            }
+        };
+        // A process that hangs while it connects is replaced after 20 s.
+        let limit = PATIENCE * 2;
+        wait_for("a node to sign with its keys", limit, look).await.unwrap();
+    }
+
+    /// Waits until a node's watermark of this key and kind has reached a level and round.
+    pub(crate) async fn marked(&self, id: u64, key: &PublicKey, kind: Kind, level_round: LevelRound) {
+        let look = || async {
+            let reports = self.cluster.key_reports(id).await.map_err(|fault| fault.to_string())?;
+            let report = reports.into_iter().find(|report| report.public_key == *key);
+            let watermarks = report.and_then(|report| report.enrolled).map(|enrolled| enrolled.watermarks);
+            let reached = watermarks.iter().flatten().any(|watermark| {
+                (watermark.chain, watermark.kind) == (CHAIN, kind)
+                    && LevelRound::new(watermark.level, watermark.round) >= level_round
+            });
+            if reached { Ok(()) } else { Err(format!("node {id} has {watermarks:?}")) }
+        };
+        wait_for("the watermark", PATIENCE, look).await.unwrap();
+    }
+}
+
+impl Drop for World {
+    /// Prints the end of the nodes' logs if the test failed, because the directory is deleted.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        self.cluster.nodes().iter().for_each(print_log);
+    }
+}
+
+/// Plans a cluster of this build, with key files. [`World::create`] chooses its directory.
+pub(crate) fn plan(curves: &[Curve]) -> Plan {
+    Plan {
+        dir: PathBuf::new(),
+        program: PathBuf::from(quorate()),
+        signer_port: 0,
+        curves: curves.to_vec(),
+        signatures: "deterministic",
+        tokens: Vec::new(),
+        settings: "",
+    }
+}
+
+/// Prints the end of a node's log.
+pub(crate) fn print_log(node: &NodeProcess) {
+    let log = std::fs::read_to_string(node.log()).unwrap_or_default();
+    let lines: Vec<&str> = log.lines().collect();
+    let last = lines.get(lines.len().saturating_sub(40)..);
+    let last = last.unwrap_or_default().join("\n");
+    println!("--- the end of the log of node {}:\n{last}", node.id());
+}
+
+/// The binary under test.
+pub(crate) fn quorate() -> &'static str {
+    env!("CARGO_BIN_EXE_quorate")
+}
+
+/// Creates a directory in which nodes can run.
+pub(crate) fn directory() -> TempDir {
+    let beside_the_build = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    tempfile::tempdir_in(test_kit::place_for_nodes(beside_the_build)).unwrap()
+}
+
+pub(crate) fn level_round(level: u32, round: u32) -> LevelRound {
+    LevelRound::new(Level::new(level).unwrap(), Round::new(round).unwrap())
+}
+
+/// Returns the rounds of one level, for tests with many requests: levels may not rise that fast.
+pub(crate) fn rounds(level: u32) -> impl Iterator<Item = LevelRound> {
+    (0..).map(move |round| level_round(level, round))
+}
+
+/// Creates an attestation. Another `flavour` gives a conflicting message.
+pub(crate) fn attestation(key: &PublicKey, level_round: LevelRound, flavour: u64) -> Vec<u8> {
+    consensus(key.curve(), Kind::Attestation, CHAIN, level_round, flavour)
+}
+
+/// Returns a signing request as bytes, for [`raw::send`].
+pub(crate) fn post(key: &PublicKey, message: &[u8]) -> Vec<u8> {
+    raw::post(&format!("/keys/{}?version=3", key.hash()), &quoted(message))
+}
+
+/// Returns a message as a JSON string.
+pub(crate) fn quoted(message: &[u8]) -> String {
+    format!("\"{}\"", hex::encode(message))
+}
+
+pub(crate) async fn ask(client: &Client, checker: &Checker, key: &PublicKey, message: &[u8]) -> Outcome {
+    match client.sign(key, message).await {
+        Ok(signature) => {
+            checker.saw(key.hash(), message, &signature);
+            Outcome::Signed(signature)
+        }
+        Err(ClientError::ErrorResponse { status, message, .. }) => Outcome::Refused(status, message),
+        Err(fault @ ClientError::AllNodesFailed { .. }) => Outcome::Failure(fault.to_string()),
+        Err(fault) => panic!("{fault}"),
+    }
+}
+
+/// Repeats the request until a node decides, like octez, because a failure decides nothing.
+pub(crate) async fn insist(client: &Client, checker: &Checker, key: &PublicKey, message: &[u8]) -> Outcome {
+    let deadline = Deadline::after(PATIENCE);
+    loop {
+        let outcome = ask(client, checker, key, message).await;
+        if !matches!(outcome, Outcome::Failure(_)) || deadline.passed() {
+            return outcome;
+        }
+    }
+}
+
+/// Waits until `count` more requests were signed.
+pub(crate) async fn more(signed: &AtomicUsize, count: usize) {
+    let wanted = signed.load(Ordering::Relaxed) + count;
+    let look = || async {
+        let now = signed.load(Ordering::Relaxed);
+        if now >= wanted { Ok(()) } else { Err(format!("{now} of {wanted}")) }
+    };
+    wait_for("more signatures", PATIENCE, look).await.unwrap();
+}
