@@ -230,8 +230,7 @@ async fn add_shared_key(cluster: &Cluster, dir: &Path) -> Result<PublicKey, Erro
 /// Gives the cluster the keys and the history that the arguments ask for.
 async fn prepare(cluster: &Cluster, args: &Args) -> Result<(), Error> {
     let leader = cluster.leader().await?;
-    let node = cluster.nodes().iter().find(|node| node.id() == leader);
-    let node = node.ok_or("there is no leader")?;
+    let node = cluster.nodes().iter().find(|node| node.id() == leader).ok_or("there is no leader")?;
     for _ in 0..args.keys {
         let key = SecretKey::generate(Curve::Ed25519)?.public_key().to_string();
         let enroll = ["key", "enroll", &key, "--any-chain-from", "1", "--yes"];

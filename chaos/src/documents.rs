@@ -71,8 +71,11 @@ fn every_requirement_has_a_test_or_a_reason() {
 
 #[test]
 fn every_file_that_the_docs_name_exists() {
-    let files = ["", "docs", "docs/dev"].map(|dir| fs::read_dir(root().join(dir)).unwrap());
-    let files = files.into_iter().flatten().map(|file| file.unwrap().path());
+    let files = ["", "docs", "docs/dev"]
+        .map(|dir| fs::read_dir(root().join(dir)).unwrap())
+        .into_iter()
+        .flatten()
+        .map(|file| file.unwrap().path());
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
     for path in files.filter(|path| path.extension().is_some_and(|end| end == "md")) {
         let document = path.strip_prefix(root()).unwrap().display().to_string();

@@ -54,9 +54,6 @@ const FEW: u64 = 40;
 const SPAN: Duration = Duration::from_secs(10);
 
 /// Searches for all mutants, and writes the results file. Returns whether each of them was caught.
-///
-/// # Errors
-/// Returns an error if the results cannot be written.
 pub fn search(options: &Options) -> io::Result<bool> {
     let only = options.only.as_deref().unwrap_or_default();
     let is_wanted = |mutant: &Mutant| mutant.name().contains(only);
@@ -84,8 +81,7 @@ fn run_parallel(mutants: &[Mutant], seeds: u64) -> Vec<(MutantSearch, MutantSear
             running.push((search, scope.spawn(move || search.run())));
         }
         let results = running.into_iter().map(|(search, running)| {
-            let found = running.join();
-            let found = found.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            let found = running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             (search, found)
         });
         results.collect()
@@ -177,8 +173,7 @@ fn describe(outcome: &Outcome) -> (Vec<String>, String) {
         noticed_by.push("the simulator".to_owned());
     }
     let violation = outcome.result.violations.first();
-    let text = violation.map(|violation| violation.text.clone());
-    let text = text.or_else(|| outcome.unexplained.first().cloned());
+    let text = violation.map(|violation| violation.text.clone()).or_else(|| outcome.unexplained.first().cloned());
     (noticed_by, text.unwrap_or_default())
 }
 

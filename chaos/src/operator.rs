@@ -86,8 +86,7 @@ impl Args {
         let beside = env::current_exe()?.with_file_name("quorate");
         let builds = env::var("QUORATE_EARLIER_BUILDS").unwrap_or_default();
         let last = builds.lines().next_back().map(PathBuf::from);
-        let earlier = self.earlier.clone();
-        let earlier = earlier.or_else(|| last.filter(|path| path.exists()));
+        let earlier = self.earlier.clone().or_else(|| last.filter(|path| path.exists()));
         let find = |path: PathBuf| match path.is_file() {
             true => path::absolute(path),
             false => Err(io::Error::other(format!("{} does not exist; build it with `make build`", path.display()))),

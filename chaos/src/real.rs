@@ -110,8 +110,11 @@ fn start(args: &Args, limit: Option<Duration>, chosen: &[Scenario]) -> Result<Ex
     stale::sweep(place);
     let scratch = Scratch::of_this_process(place);
     let runner = create_runner(&dir, &scratch)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(ScenarioError::system("cannot start tokio"))?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .map_err(ScenarioError::system("cannot start tokio"))?;
     // Drop the scenario before `scratch`: this ends its processes and unmounts their disks.
     runtime.block_on(async {
         let mut stop = Stop::listen().map_err(ScenarioError::system("cannot handle signals"))?;

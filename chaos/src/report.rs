@@ -57,8 +57,11 @@ fn failures(results: &Results) -> Option<String> {
     });
     let seeds = results.simulations.iter().flat_map(|range| &range.failing);
     let simulated = seeds.map(|it| [format!("seed {}", it.seed), violations(&it.violations), code(&it.reproduce)]);
-    let missed = results.mutants.iter().filter(|mutant| mutant.caught == 0);
-    let missed = missed.map(|it| [it.name.clone(), "the mutant was not caught".to_owned(), code(&it.reproduce)]);
+    let missed = results
+        .mutants
+        .iter()
+        .filter(|mutant| mutant.caught == 0)
+        .map(|it| [it.name.clone(), "the mutant was not caught".to_owned(), code(&it.reproduce)]);
     table(["test", "what happened", "to run it again"], real.chain(simulated).chain(missed))
 }
 

@@ -59,9 +59,6 @@ pub struct FirstLevels {
 
 /// Exports the watermarks on the disk of a node that is stopped permanently. It applies all entries of
 /// the log, also those that may not be committed: a watermark that is too high is safe.
-///
-/// # Errors
-/// Returns an error if the node was in no cluster, or the disk is damaged.
 pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
     let damaged = |error: std::io::Error| ExitError::new(Exit::Damaged, error);
     let ClusterState::Bound(binding) = data_dir.cluster() else {
@@ -78,9 +75,6 @@ pub fn export_disk(data_dir: &DataDir) -> Result<WatermarkExport, ExitError> {
 
 impl OldCluster {
     /// Combines backups and exports of disks.
-    ///
-    /// # Errors
-    /// Returns an error if there is none, if they are of different clusters, or if one is incomplete.
     pub fn new(mut exports: Vec<WatermarkExport>) -> Result<Self, ExitError> {
         exports.sort_by_key(|export| export.applied);
         let Some(newest) = exports.last() else {
@@ -154,9 +148,6 @@ impl OldCluster {
     }
 
     /// Returns the enrollments of all keys that were enabled.
-    ///
-    /// # Errors
-    /// Returns an error if the current level of a chain is unknown.
     pub fn enrollments(&self, mut first: FirstLevels) -> Result<Vec<Enrollment>, ExitError> {
         if mutant::active(Mutant::RecoveredFromBackup) {
             first.margin = 0;
@@ -204,8 +195,7 @@ impl OldCluster {
         chains: &Chains,
         heads: &BTreeMap<ChainId, Level>,
     ) -> impl Iterator<Item = (ChainId, Level)> + use<> {
-        let signed = self.signed.iter().filter(|((of, _), _)| *of == key);
-        let signed = signed.map(|((_, chain), level)| (*chain, *level));
+        let signed = self.signed.iter().filter(|((of, _), _)| *of == key).map(|((_, chain), level)| (*chain, *level));
         let heads = heads.iter().map(|(chain, head)| (*chain, *head));
         let mut all = migrate::highest(signed.chain(heads));
         all.retain(|chain, _| chains.first_level(*chain).is_some() && !mutant::active(Mutant::HeadNotClosed));
@@ -214,8 +204,7 @@ impl OldCluster {
 }
 
 fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostCluster>, ExitError> {
-    let own = backup.voters.iter();
-    let own = own.map(|(id, member)| (&backup.cluster_id, *id, member.clone(), false));
+    let own = backup.voters.iter().map(|(id, member)| (&backup.cluster_id, *id, member.clone(), false));
     let earlier = [(&backup.old_nodes, false), (&backup.stopped_nodes, true)].into_iter();
     let earlier = earlier.flat_map(|(nodes, stopped)| {
         nodes.iter().map(move |node| {
@@ -237,9 +226,6 @@ fn lost_clusters(backup: &WatermarkExport) -> Result<BTreeMap<[u8; 16], LostClus
 impl FirstLevels {
     /// Checks that a key which is enrolled already does not begin below a given first level. Without a head, nothing
     /// else covers the levels since the backup.
-    ///
-    /// # Errors
-    /// Returns an error that names the level.
     pub(crate) fn check_above(&self, key: PublicKeyHash, chains: &Chains) -> Result<(), ExitError> {
         let mut given = self.given.iter().filter(|(chain, _)| !self.heads.contains_key(chain));
         let low = given.find(|(chain, level)| chains.first_level(*chain).is_some_and(|first| first < *level));
@@ -253,8 +239,7 @@ impl FirstLevels {
 
     /// Returns the first level on a chain. `known` is the highest level of the old cluster.
     fn on(&self, chain: ChainId, known: Option<Level>) -> Result<Level, ExitError> {
-        let given = self.given.iter().filter(|(on, _)| *on == chain);
-        let given = given.map(|(_, level)| *level).max();
+        let given = self.given.iter().filter(|(on, _)| *on == chain).map(|(_, level)| *level).max();
         let head = self.heads.get(&chain).copied();
         if head.or(given).is_none() {
             return Err(ExitError::new(
@@ -271,8 +256,7 @@ impl FirstLevels {
 
     /// Returns the first level above `level` and the margin.
     fn above(&self, level: Level) -> Result<Level, ExitError> {
-        let above = level.get().checked_add(self.margin).and_then(Level::new);
-        let above = above.and_then(Level::next);
+        let above = level.get().checked_add(self.margin).and_then(Level::new).and_then(Level::next);
         above.ok_or_else(|| ExitError::failed(format!("no level is {} above {level}", self.margin)))
     }
 }

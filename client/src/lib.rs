@@ -8,6 +8,8 @@
 //!
 //! **Invariant:** it verifies every signature and public key with the requested key before it returns it.
 
+#![warn(clippy::missing_errors_doc)]
+
 mod endpoint;
 mod error;
 mod nodes;

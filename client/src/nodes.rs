@@ -22,8 +22,7 @@ impl Client {
         json: Option<&str>,
     ) -> Result<(Endpoint, T), ClientError> {
         let first = self.preferred.load(Ordering::Relaxed);
-        let in_turn = self.nodes.iter().enumerate().cycle();
-        let in_turn = in_turn.skip(first).take(self.nodes.len());
+        let in_turn = self.nodes.iter().enumerate().cycle().skip(first).take(self.nodes.len());
         let mut attempts = Vec::new();
         for (number, node) in in_turn {
             let response = self.send(node.at(path), json).await;

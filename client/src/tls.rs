@@ -26,8 +26,9 @@ pub(crate) fn config(trusted: Option<&[u8]>) -> Result<ClientConfig, String> {
         let added = roots.add(certificate.clone());
         added.map_err(|error| invalid(error.to_string()))?;
     }
-    let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-    let issued = issued.map_err(|error| invalid(error.to_string()))?;
+    let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+        .build()
+        .map_err(|error| invalid(error.to_string()))?;
     let verifier = Arc::new(Verifier { trusted, issued });
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
     Ok(config.with_no_client_auth())

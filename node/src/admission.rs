@@ -47,9 +47,6 @@ impl<K: Ord + Copy> Admission<K> {
     }
 
     /// Starts a request or connection of `one`.
-    ///
-    /// # Errors
-    /// Returns an error if a limit is reached.
     pub fn admit(&self, one: K) -> Result<Admitted<K>, AdmissionError> {
         let full = |limit, for_one| Err(AdmissionError { limit, for_one });
         let mut of_one = self.of_one.lock();

@@ -22,9 +22,6 @@ pub fn https_builder() -> reqwest::ClientBuilder {
 }
 
 /// Returns a client for this URL that follows no redirect.
-///
-/// # Errors
-/// Returns an error if HTTPS is needed, and the machine has no certificate authorities.
 pub(crate) fn for_url(url: &str, limit: Duration) -> reqwest::Result<reqwest::Client> {
     let builder = match url.starts_with("https:") {
         true => https_builder(),

@@ -62,9 +62,6 @@ impl From<CodecError> for io::Error {
 }
 
 /// Encodes a value as a frame.
-///
-/// # Errors
-/// Returns an error if the frame is too large or the value cannot be serialized.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut frame = vec![0; HEADER];
     bincode::serde::encode_into_std_write(value, &mut frame, config())
@@ -80,9 +77,6 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 }
 
 /// Decodes a frame.
-///
-/// # Errors
-/// Returns an error if any byte was changed, cut off or added.
 pub fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, CodecError> {
     let body = verify(frame)?;
     let (value, used) =
@@ -94,9 +88,6 @@ pub fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, CodecError> {
 }
 
 /// Checks the size, format and checksum of a frame, and returns its body.
-///
-/// # Errors
-/// Returns an error if one of them is wrong.
 pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
     if frame.len() > MAX_FRAME {
         return Err(CodecError::TooLarge(frame.len()));
@@ -111,17 +102,11 @@ pub fn verify(frame: &[u8]) -> Result<&[u8], CodecError> {
 }
 
 /// Encodes a type of openraft as a frame.
-///
-/// # Errors
-/// Returns an error if the frame is too large.
 pub fn encode_form<T: SerdeForm>(value: &T) -> Result<Vec<u8>, CodecError> {
     encode(&value.to_form())
 }
 
 /// Decodes a type of openraft from a frame.
-///
-/// # Errors
-/// Returns an error if the frame is damaged or openraft refuses the value.
 pub fn decode_form<T: SerdeForm>(frame: &[u8]) -> Result<T, CodecError> {
     T::from_form(decode(frame)?)
 }
@@ -132,17 +117,11 @@ pub mod as_form {
     use serde::{Deserializer, Serializer, de::Error as _};
 
     /// Serializes the form of a value.
-    ///
-    /// # Errors
-    /// Returns the error of the serializer.
     pub fn serialize<T: SerdeForm, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
         value.to_form().serialize(serializer)
     }
 
     /// Deserializes a value from its form.
-    ///
-    /// # Errors
-    /// Returns an error if the form is invalid.
     pub fn deserialize<'de, T: SerdeForm, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
         T::from_form(T::Form::deserialize(from)?).map_err(D::Error::custom)
     }

@@ -31,9 +31,6 @@ pub fn exit_on_io_error(what: &str, path: &Path, error: &dyn std::error::Error) 
 /// Replaces a file in one step: write `<name>.new`, fsync, rename, fsync the directory. After a
 /// crash at any point, the old or the new content is complete. The mode is 0600. A failed fsync
 /// ends the process.
-///
-/// # Errors
-/// Returns an error if the file cannot be created, written or renamed.
 pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
     let staged = staged(path);
     let mut file = OpenOptions::new()
@@ -52,9 +49,6 @@ pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
 
 /// Renames a file or directory on the same disk, and fsyncs both directories. A failed fsync ends the
 /// process.
-///
-/// # Errors
-/// Returns an error if it cannot be renamed.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     #[expect(clippy::disallowed_methods, reason = "this is the function it points to")]
     fs::rename(from, to).map_err(|error| at(to, error))?;
@@ -74,9 +68,6 @@ pub fn exists(path: &Path) -> io::Result<bool> {
 }
 
 /// Removes a file, or a directory with everything in it, if there is one.
-///
-/// # Errors
-/// Returns an error if it cannot be removed.
 pub fn remove(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
@@ -90,9 +81,6 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Copies the files of a directory, without a sync.
-///
-/// # Errors
-/// Returns an error if `to` exists, or a file cannot be copied.
 pub fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to).map_err(|error| at(to, error))?;
     for entry in fs::read_dir(from).map_err(|error| at(from, error))? {
@@ -120,18 +108,12 @@ pub fn free_path(start: &Path) -> PathBuf {
 
 /// Fsyncs an existing file and its directory. What was read from it may have been only in the page
 /// cache of a killed process. A failed fsync ends the process.
-///
-/// # Errors
-/// Returns an error if the file cannot be opened.
 pub fn sync_file(path: &Path) -> io::Result<()> {
     sync(&File::open(path).map_err(|error| at(path, error))?, path);
     sync_dir(parent(path))
 }
 
 /// Cuts a file to its first `length` bytes and fsyncs it. A failed fsync ends the process.
-///
-/// # Errors
-/// Returns an error if the file cannot be opened or cut.
 pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path).map_err(|error| at(path, error))?;
     file.set_len(length).map_err(|error| at(path, error))?;
@@ -141,9 +123,6 @@ pub fn truncate(path: &Path, length: u64) -> io::Result<()> {
 
 /// Fsyncs a directory, so that the names in it survive a power cut. A failed fsync ends the
 /// process.
-///
-/// # Errors
-/// Returns an error if the directory cannot be opened.
 pub fn sync_dir(path: &Path) -> io::Result<()> {
     sync(&File::open(path).map_err(|error| at(path, error))?, path);
     Ok(())
@@ -151,18 +130,12 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
 
 /// Creates a directory (mode 0700) with all missing parents, and fsyncs every directory up to the
 /// root. RocksDB does not fsync the parent of its own directory.
-///
-/// # Errors
-/// Returns an error if that fails.
 pub fn create_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| at(path, error))?;
     sync_chain(path)
 }
 
 /// Fsyncs a directory and all its parents on the same device that this user may open.
-///
-/// # Errors
-/// Returns an error if the path cannot be resolved, or a directory cannot be read.
 pub fn sync_chain(path: &Path) -> io::Result<()> {
     let whole = path.canonicalize().map_err(|error| at(path, error))?;
     let device = fs::metadata(&whole).map_err(|error| at(&whole, error))?.dev();

@@ -150,9 +150,6 @@ pub enum PeerCheckError {
 impl PeerRecord {
     /// Compares a hello with this record, and updates the record. A hello that is not trusted
     /// changes nothing, because a restored peer must not become trusted by repeating itself.
-    ///
-    /// # Errors
-    /// Returns the first reason not to trust the peer.
     pub fn check(&mut self, hello: &Hello) -> Result<(), PeerCheckError> {
         if self.forgets_earlier_boots(hello) {
             let fingerprint = self.fingerprint;

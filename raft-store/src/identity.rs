@@ -33,9 +33,6 @@ pub struct NodeKeyError;
 
 impl NodeKey {
     /// Creates a key.
-    ///
-    /// # Errors
-    /// Returns an error if the system has no random numbers.
     pub fn generate() -> io::Result<Self> {
         let mut seed = Zeroizing::new([0; 32]);
         getrandom::fill(&mut *seed).map_err(io::Error::other)?;
@@ -43,9 +40,6 @@ impl NodeKey {
     }
 
     /// Creates the key that belongs to 32 random bytes.
-    ///
-    /// # Errors
-    /// Never: each seed has a key.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, NodeKeyError> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed).or(Err(NodeKeyError))?;
         let public = pair.public_key().as_ref();
@@ -55,8 +49,7 @@ impl NodeKey {
 
     pub(crate) fn from_pkcs8(pkcs8: Zeroizing<Vec<u8>>) -> Result<Self, NodeKeyError> {
         let pair = Ed25519KeyPair::from_pkcs8(&pkcs8).or(Err(NodeKeyError))?;
-        let public = pair.public_key().as_ref().try_into();
-        let public = public.or(Err(NodeKeyError))?;
+        let public = pair.public_key().as_ref().try_into().or(Err(NodeKeyError))?;
         Ok(Self { pkcs8, public })
     }
 

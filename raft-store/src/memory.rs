@@ -89,9 +89,6 @@ impl MemoryDisk {
 
     /// Opens log and state without a data directory. Everything is synced first, as in the real
     /// store. The handles of earlier starts no longer work.
-    ///
-    /// # Errors
-    /// Returns an error if a row is damaged.
     pub fn open_store(&self) -> Result<Log, StoreError> {
         let (database, found) = self.load(self.next_epoch())?;
         Ok(Log::new(database, found))
@@ -185,10 +182,12 @@ impl MemoryDisk {
     pub fn durable_log(&self) -> Vec<LogId> {
         let content = self.content.lock();
         let rows = &content.durable.rows;
-        let purged = rows.get(&(Family::Meta, PURGED.to_vec()));
-        let purged = purged.and_then(|frame| codec::decode_form::<LogId>(frame).ok());
-        let entries = rows.iter().filter(|((family, _), _)| *family == Family::Log);
-        let entries = entries.filter_map(|(_, frame)| codec::decode_form::<Entry>(frame).ok());
+        let purged =
+            rows.get(&(Family::Meta, PURGED.to_vec())).and_then(|frame| codec::decode_form::<LogId>(frame).ok());
+        let entries = rows
+            .iter()
+            .filter(|((family, _), _)| *family == Family::Log)
+            .filter_map(|(_, frame)| codec::decode_form::<Entry>(frame).ok());
         let ids = entries.map(|entry| entry.log_id);
         ids.filter(|id| Some(*id) > purged).collect()
     }

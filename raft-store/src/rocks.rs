@@ -57,9 +57,6 @@ struct Connection {
 }
 
 /// Creates an empty database, durably.
-///
-/// # Errors
-/// Returns an error if the path exists or the disk fails.
 pub fn create(path: &Path) -> Result<(), StoreError> {
     disk::create_dir(path)?;
     let mut options = options();
@@ -79,15 +76,11 @@ pub fn create(path: &Path) -> Result<(), StoreError> {
 ///
 /// RocksDB writes what it reads from the write-ahead logs into synced tables; this function then
 /// syncs the new log and the snapshot.
-///
-/// # Errors
-/// Returns an error that names the missing or damaged file or row.
 pub fn open(path: &Path, snapshot: &Path, guard: Option<&RollbackGuard>) -> Result<Log, StoreError> {
     if !path.join("CURRENT").exists() {
         return Err(StoreError::damaged(path, "the database is missing"));
     }
-    let logs = guard.map(|guard| torn::cut_torn_tail(path, snapshot, guard));
-    let logs = logs.transpose()?.unwrap_or_default();
+    let logs = guard.map(|guard| torn::cut_torn_tail(path, snapshot, guard)).transpose()?.unwrap_or_default();
     let (database, mut found) = load(path, snapshot)?;
     found.written = logs.written.or(found.written);
     found.torn = logs.torn;

@@ -64,9 +64,6 @@ impl RollbackGuard {
 
     /// Checks that a database has everything in the guard. `found` is its entry at the index of
     /// [`Self::committed`], if that is not purged.
-    ///
-    /// # Errors
-    /// Returns what the database lost.
     pub fn check(&self, database: &DurableExtent, found: Option<LogId>) -> Result<(), RollbackError> {
         if let Some(guard) = self.vote.filter(|guard| !covers(database.vote, *guard)) {
             return Err(RollbackError::Vote { guard: guard.to_string(), now: or_none(database.vote) });
@@ -98,9 +95,6 @@ impl RollbackGuard {
     }
 
     /// Writes and syncs the file. A failed fsync ends the process.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be written.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         disk::write_atomically(path, &[&codec::encode(self)?])
     }

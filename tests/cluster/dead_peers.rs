@@ -16,8 +16,7 @@ const WATCHED: Duration = Duration::from_secs(2);
 fn lines(world: &World, id: u64, peer: u64) -> Vec<String> {
     let log = fs::read_to_string(world.node(id).log()).unwrap();
     let about = [&format!("peer={peer}"), "accept", "leader_watch", "openraft"];
-    let lines = log.lines();
-    let lines = lines.filter(|line| about.iter().any(|part| line.contains(part)));
+    let lines = log.lines().filter(|line| about.iter().any(|part| line.contains(part)));
     lines.map(str::to_owned).collect()
 }
 

@@ -173,8 +173,7 @@ async fn dev_restarts_a_killed_node_and_ctrl_c_ends_all_nodes() {
 
     let config = dir.join("node1/node.toml");
     let remove = ["cluster", "remove", "2", "3", "--yes", "--config"];
-    let removed = Command::new(quorate()).args(remove).arg(config).output();
-    let removed = removed.unwrap();
+    let removed = Command::new(quorate()).args(remove).arg(config).output().unwrap();
     assert!(removed.status.success(), "{}", text(&removed));
     running.line_with("It stays stopped");
 

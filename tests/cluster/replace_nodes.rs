@@ -53,8 +53,7 @@ async fn a_dead_node_is_replaced_and_cannot_return_r38() {
     let first = world.ask(&[1], &key, &signed).await.signature();
     world.kill(3);
     // The first replacement never starts, so it is replaced too.
-    let never = configure(4, world.dir());
-    let never = never.run(&["init"]).await.unwrap();
+    let never = configure(4, world.dir()).run(&["init"]).await.unwrap();
     let change =
         OperatorCommand::ChangeNodes { join: vec![never.parse::<MemberSpec>().unwrap().member()], leave: [3].into() };
     let socket = world.node(1).data_dir().join("admin.sock");
@@ -160,8 +159,7 @@ async fn a_cluster_of_one_node_grows_to_five_and_shrinks_again_r38() {
     let signed = attestation(&key, level_round(1, 0), 0);
     let alone = client(&[one.process.signer_url()]);
     let first = insist(&alone, &world.checker, &key, &signed).await.signature();
-    let refused = one.process.run(&["cluster", "remove", "1", "--yes"]).await;
-    let refused = refused.unwrap_err().to_string();
+    let refused = one.process.run(&["cluster", "remove", "1", "--yes"]).await.unwrap_err().to_string();
     assert!(refused.contains("the cluster would have 0 nodes"), "{refused}");
 
     let join = [one.member.clone()];
@@ -202,8 +200,7 @@ struct Fleet {
 
 impl Fleet {
     fn node(&mut self, id: u64) -> &mut NodeProcess {
-        let new = self.new.iter_mut().map(|new| &mut new.process);
-        let mut new = new.filter(|node| node.id() == id);
+        let mut new = self.new.iter_mut().map(|new| &mut new.process).filter(|node| node.id() == id);
         match new.next() {
             Some(node) => node,
             None => self.world.cluster.node(id).unwrap(),
@@ -240,8 +237,7 @@ impl Fleet {
     /// Waits until the node `id` reports that `node` has a status, or is no longer listed.
     async fn wait_until(&self, id: u64, node: u64, wanted: Option<NodeStatus>) -> Status {
         let reported = || async {
-            let status = self.admin(id).status().await;
-            let status = status.map_err(|error| error.to_string())?;
+            let status = self.admin(id).status().await.map_err(|error| error.to_string())?;
             let found = status.nodes.iter().find(|report| report.id == node);
             match found.map(|report| report.status) == wanted {
                 true => Ok(status),

@@ -143,8 +143,7 @@ async fn an_old_node_asks_the_new_node_at_a_peers_address_r39() {
     // The disk of the first machine is gone.
     let address = missing(&new, 1).await.old_nodes[0].address.clone();
     assert_eq!(address, format!("127.0.0.1:{first}"));
-    let wrong = new.process.run(&["cluster", "forget", "n9:7101", "--yes"]);
-    let wrong = wrong.await.unwrap_err().to_string();
+    let wrong = new.process.run(&["cluster", "forget", "n9:7101", "--yes"]).await.unwrap_err().to_string();
     assert!(wrong.contains(&address), "{wrong}");
     new.runs(&["cluster", "forget", &address, "--yes"]).await;
     missing(&new, 0).await;

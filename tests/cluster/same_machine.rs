@@ -170,8 +170,7 @@ async fn commands_of_root_leave_no_files_of_root() {
     node.runs(&["key", "generate", "ed25519"]).await;
     for file in files(&data) {
         // A file of the database may be gone.
-        let owner = file.symlink_metadata().map(|found| (found.uid(), found.gid()));
-        let owner = owner.unwrap_or((OTHER_USER, OTHER_USER));
+        let owner = file.symlink_metadata().map(|found| (found.uid(), found.gid())).unwrap_or((OTHER_USER, OTHER_USER));
         assert_eq!(owner, (OTHER_USER, OTHER_USER), "{}", file.display());
     }
 

@@ -126,8 +126,13 @@ fn only_the_question_with_the_mistake_comes_again() {
         Its secret key (paste it; nothing is shown):";
     site.run(1, "setup").play(GREETING).play(mistakes).press_ctrl_c();
     assert_eq!(site.key_files(1), 0);
-    let setup = site.run(1, "setup").play("Your baker is $BAKER. It signs with this key itself.");
-    let setup = setup.play(SECRET).play(REQUESTS).play(ENROLL).play(INVITE);
+    let setup = site
+        .run(1, "setup")
+        .play("Your baker is $BAKER. It signs with this key itself.")
+        .play(SECRET)
+        .play(REQUESTS)
+        .play(ENROLL)
+        .play(INVITE);
     let line = setup.line();
     setup.press_ctrl_c();
 

@@ -69,8 +69,7 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
         assert_eq!(status.contains("different versions"), differs && count < 3, "{status}");
     }
     more(&signed, 20).await;
-    let logs = world.cluster.nodes().iter().map(NodeProcess::log);
-    let mut logs = logs.map(|log| fs::read_to_string(log).unwrap());
+    let mut logs = world.cluster.nodes().iter().map(NodeProcess::log).map(|log| fs::read_to_string(log).unwrap());
     assert!(logs.any(|log| log.contains("new log format format=2")));
     for id in (1..=3).filter(|_| goes_back) {
         restart(&mut world, id, earlier).await;

@@ -76,8 +76,7 @@ async fn the_container_files_are_valid_and_fit_the_node() {
     assert!(image.contains(&format!("USER {user}:{user}\n")), "{user}");
 
     // HAProxy gets deploy/haproxy.cfg with other addresses.
-    let sed = services["haproxy"]["command"][2].as_str().unwrap();
-    let sed = sed.split(" /haproxy.cfg").next().unwrap();
+    let sed = services["haproxy"]["command"][2].as_str().unwrap().split(" /haproxy.cfg").next().unwrap();
     let haproxy = run(Command::new("sh").args(["-c", &format!("{sed} haproxy.cfg")]).current_dir(&deploy));
     assert!(haproxy.contains("bind :6732\n"), "{haproxy}");
     for node in ["n1", "n2", "n3"] {

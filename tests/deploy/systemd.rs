@@ -25,14 +25,12 @@ fn systemd_accepts_the_units_and_their_sandbox() {
     for name in ["quorate.service", "quorate-backup.service", "quorate-backup.timer"] {
         let text = fs::read_to_string(deploy.join(name)).unwrap();
         // systemd checks that the program exists, and the manual page.
-        let text = text.replace("/usr/bin/quorate", quorate());
-        let text = text.replace("Documentation=man:", "#");
+        let text = text.replace("/usr/bin/quorate", quorate()).replace("Documentation=man:", "#");
         let unit = dir.path().join(name);
         fs::write(&unit, text).unwrap();
         units.push(unit);
     }
-    let verified = test_kit::command("systemd-analyze").arg("verify").args(&units).output();
-    let verified = verified.unwrap();
+    let verified = test_kit::command("systemd-analyze").arg("verify").args(&units).output().unwrap();
     let errors = String::from_utf8_lossy(&verified.stderr);
     assert!(verified.status.success() && errors.is_empty(), "{errors}");
     let security = test_kit::command("systemd-analyze")

@@ -42,7 +42,6 @@ async fn apply_enrolls_all_keys_of_a_file_or_none() {
 }
 
 async fn enrolled(world: &World) -> usize {
-    let reports = world.cluster.key_reports(world.leader().await).await;
-    let reports = reports.unwrap().into_iter();
+    let reports = world.cluster.key_reports(world.leader().await).await.unwrap().into_iter();
     reports.filter(|report| report.enrolled.is_some()).count()
 }

@@ -204,8 +204,7 @@ async fn until(what: &str, done: impl Fn() -> bool) {
 async fn recorded(world: &World, leader: u64, key: &PublicKey, level_round: LevelRound) {
     let other = if leader == 1 { 2 } else { 1 };
     let look = || async {
-        let reports = world.cluster.key_reports(other).await;
-        let reports = reports.map_err(|fault| fault.to_string())?;
+        let reports = world.cluster.key_reports(other).await.map_err(|fault| fault.to_string())?;
         let report = reports.into_iter().find(|report| report.public_key == *key);
         let watermarks = report.and_then(|report| report.enrolled).map(|key| key.watermarks);
         let recorded = watermarks.iter().flatten().any(|watermark| {

@@ -41,8 +41,8 @@ async fn three_nodes_with_hsms_get_four_keys() {
 
     let copied = fs::read_to_string(ceremony.dir.join("key")).unwrap();
     let reports = world.cluster.key_reports(1).await.unwrap();
-    let copied = reports.into_iter().find(|report| report.public_key_hash.to_string() == copied.trim());
-    let copied = copied.unwrap().public_key;
+    let copied =
+        reports.into_iter().find(|report| report.public_key_hash.to_string() == copied.trim()).unwrap().public_key;
     assert_eq!(copied.curve(), Curve::P256);
     let companion = ceremony.companion.public_key().clone();
     let mut keys = vec![copied, companion.clone()];
@@ -104,8 +104,8 @@ async fn replace_a_sealed_file(world: &mut World, keys: &[PublicKey], companion:
     world.kill(2);
     world.start(2);
     able(world, 2, keys, [true, false, true, true]).await;
-    let compared = Command::new(quorate()).args(["key", "check", "--config"]).arg(node(world, 2).config()).output();
-    let compared = compared.await.unwrap();
+    let compared =
+        Command::new(quorate()).args(["key", "check", "--config"]).arg(node(world, 2).config()).output().await.unwrap();
     let rows = String::from_utf8_lossy(&compared.stdout);
     assert!(!compared.status.success() && rows.contains("node 2 cannot sign"), "{rows}");
     // Every node shows the reason.
@@ -145,8 +145,7 @@ async fn start_before_the_token(world: &mut World, keys: &[PublicKey]) {
 /// Waits until a node reports for each key whether it can sign.
 async fn able(world: &World, id: u64, keys: &[PublicKey], wanted: [bool; 4]) {
     let look = || async {
-        let status = world.cluster.status(id).await;
-        let status = status.map_err(|fault| fault.to_string())?;
+        let status = world.cluster.status(id).await.map_err(|fault| fault.to_string())?;
         let own = status.nodes.iter().find(|node| node.id == id).unwrap();
         let able: Vec<bool> =
             keys.iter().map(|key| own.can_sign.get(&key.hash()).copied().unwrap_or_default()).collect();

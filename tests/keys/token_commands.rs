@@ -111,8 +111,7 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
     let Some(node) = StoppedNode::new().await else {
         return;
     };
-    let secrets = [Curve::Bls12_381, Curve::Ed25519, Curve::P256];
-    let secrets = secrets.map(|curve| SecretKey::generate(curve).unwrap());
+    let secrets = [Curve::Bls12_381, Curve::Ed25519, Curve::P256].map(|curve| SecretKey::generate(curve).unwrap());
     let [one, two, three] = secrets.each_ref().map(spelt);
     let seal = |input| node.run(&["key", "seal"], input);
     let all: [CommandOutput; 3] = tokio::join!(seal(&one), seal(&two), seal(&three)).into();

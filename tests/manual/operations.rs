@@ -40,8 +40,7 @@ impl Page {
         shell.args(["-euc", block]).env_clear();
         shell.envs(&self.variables);
         shell.env("PATH", format!("{program}:{path}"));
-        let output = shell.stdin(std::process::Stdio::null()).output().await;
-        let output = output.unwrap();
+        let output = shell.stdin(std::process::Stdio::null()).output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "{block}: {text}");
         println!("{text}");

@@ -10,11 +10,12 @@ const EXITS: &str = include_str!("../../node/src/exit.rs");
 
 #[test]
 fn the_runbook_has_every_alert_and_exit_code() {
-    let alerts = RULES.split("- alert: ").skip(1);
-    let alerts = alerts.map(|rule| rule.lines().next().unwrap().to_owned());
+    let alerts = RULES.split("- alert: ").skip(1).map(|rule| rule.lines().next().unwrap().to_owned());
     // Lines like `Self::Io => 74,`.
-    let codes = EXITS.lines().filter_map(|line| line.split_once(" => "));
-    let codes = codes.filter_map(|(_, code)| code.trim_end_matches(',').parse::<u8>().ok());
+    let codes = EXITS
+        .lines()
+        .filter_map(|line| line.split_once(" => "))
+        .filter_map(|(_, code)| code.trim_end_matches(',').parse::<u8>().ok());
     let codes: Vec<_> = codes.map(|code| format!("Exit code {code}")).collect();
     assert!(codes.len() > 5, "{codes:?}");
     for name in alerts.chain(codes) {
@@ -33,8 +34,9 @@ fn the_runbook_has_every_alert_and_exit_code() {
 async fn the_commands_of_the_runbook_work() {
     let world = World::of(&[Curve::Ed25519]).await;
     let texts = [PAGE, RULES].into_iter();
-    let commands = texts.flat_map(|text| text.split('`').skip(1).step_by(2));
-    let commands = commands.filter_map(|command| command.strip_prefix("quorate "));
+    let commands = texts
+        .flat_map(|text| text.split('`').skip(1).step_by(2))
+        .filter_map(|command| command.strip_prefix("quorate "));
     let mut commands: Vec<_> = commands.collect();
     commands.sort_unstable();
     commands.dedup();

@@ -75,8 +75,7 @@ impl Monitor {
         let mut parameters = form_urlencoded::Serializer::new(String::new());
         let parameters = parameters.append_pair("query", query).finish();
         let url = format!("{}/api/v1/query?{parameters}", self.url);
-        let answer = http.get(url).send().await;
-        let answer = answer.map_err(|error| error.to_string())?;
+        let answer = http.get(url).send().await.map_err(|error| error.to_string())?;
         let answer: Value = answer.json().await.map_err(|error| error.to_string())?;
         match answer.pointer("/data/result") {
             Some(Value::Array(results)) => Ok(results.clone()),
@@ -99,8 +98,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
     world.ask(&[1], &key, &message).await.signature();
-    let nodes = (1..=3).map(|id| format!("'127.0.0.1:{}'", world.node(id).ports().ops));
-    let nodes = nodes.collect::<Vec<_>>().join(", ");
+    let nodes = (1..=3).map(|id| format!("'127.0.0.1:{}'", world.node(id).ports().ops)).collect::<Vec<_>>().join(", ");
     let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/quorate.rules.yaml");
     let prometheus = Monitor::start(
         "prometheus",
@@ -118,8 +116,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     .unwrap();
 
     let is_name = |char: char| char.is_ascii_alphanumeric() || char == '_';
-    let names = [RULES, DASHBOARD].into_iter();
-    let names = names.flat_map(|text| text.split(|char| !is_name(char)));
+    let names = [RULES, DASHBOARD].into_iter().flat_map(|text| text.split(|char| !is_name(char)));
     let names: BTreeSet<_> = names.filter(|name| name.starts_with("quorate_")).collect();
     assert!(names.len() > 15, "{names:?}");
     for name in names.into_iter().filter(|name| *name != HTTPS) {
@@ -131,8 +128,7 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     for panel in dashboard["panels"].as_array().unwrap() {
         for target in panel["targets"].as_array().unwrap() {
-            let query = target["expr"].as_str().unwrap();
-            let query = query.replace("$job", "quorate");
+            let query = target["expr"].as_str().unwrap().replace("$job", "quorate");
             prometheus.query(&query).await.unwrap();
         }
     }
@@ -154,8 +150,7 @@ async fn alertmanager_sends_an_alert_to_the_phone() {
     let http = http_client::builder().build().unwrap();
     wait_for("Alertmanager", PATIENCE, || async {
         let url = format!("{}/api/v2/alerts", alertmanager.url);
-        let sent = http.post(url).json(&alert).send().await;
-        let sent = sent.and_then(reqwest::Response::error_for_status);
+        let sent = http.post(url).json(&alert).send().await.and_then(reqwest::Response::error_for_status);
         sent.map(drop).map_err(|error| error.to_string())
     })
     .await

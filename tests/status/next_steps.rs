@@ -41,8 +41,7 @@ async fn key_check_knows_the_last_change() {
     }
     assert!(!checks(&world, 3, &missing).await);
 
-    let file = world.node(1).data_dir().join(format!("keys/{hash}.key"));
-    let file = file.display().to_string();
+    let file = world.node(1).data_dir().join(format!("keys/{hash}.key")).display().to_string();
     for id in [2, 3] {
         let import = ["key", "import", "--file", &file];
         world.quorate(id, &import).await;
@@ -93,8 +92,8 @@ async fn page(world: &World, id: u64) -> String {
 
 /// Sends a request as a load balancer does, and returns the error message.
 async fn refused_behind_balancer(world: &World, id: u64, key: &PublicKey, message: &[u8]) -> String {
-    let request = String::from_utf8(post(key, message)).unwrap();
-    let request = request.replacen("host:", "x-forwarded-for: 10.0.0.7\r\nhost:", 1);
+    let request =
+        String::from_utf8(post(key, message)).unwrap().replacen("host:", "x-forwarded-for: 10.0.0.7\r\nhost:", 1);
     let answer = raw::exchange(world.port(id), request.as_bytes()).await;
     assert_eq!(answer.status, 409, "{answer:?}");
     answer.message()

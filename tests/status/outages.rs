@@ -147,8 +147,7 @@ fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
     // The file expects no results, so promtool prints all of them:
     // `got: {alertname="QuorateNoLeader", job="quorate AllOff"} 1.5E+01, {...`
     let text = String::from_utf8(output.unwrap().stderr).unwrap();
-    let results = text.split("got: ").skip(1);
-    let results = results.filter_map(|rest| rest.lines().next());
+    let results = text.split("got: ").skip(1).filter_map(|rest| rest.lines().next());
     let results = results.flat_map(|line| line.split('{').skip(1));
     let mut found = BTreeMap::<_, Vec<i64>>::new();
     for result in results {
@@ -168,8 +167,7 @@ fn alerts(every: usize) -> BTreeMap<String, BTreeMap<String, Firing>> {
             until: last - seconds(REPAIR + 2 * LONGER * MINUTE),
             has_gap: last - first != (count - 1) * 15,
         };
-        let job = labels.split("job=\"").nth(1).unwrap();
-        let job = job.split('"').next().unwrap().to_owned();
+        let job = labels.split("job=\"").nth(1).unwrap().split('"').next().unwrap().to_owned();
         let alerts = alerts.entry(job).or_default();
         alerts.insert(labels.to_owned(), firing);
     }
@@ -212,8 +210,7 @@ fn check(outage: Outage, page: Option<&str>, tickets: &[&str], found: &BTreeMap<
     let names: BTreeSet<String> = found.keys().map(name).collect();
     let expected = page.iter().chain(tickets).map(|name| (*name).to_owned());
     assert_eq!(names, expected.collect(), "{outage:?}: {found:#?}");
-    let pages = found.iter();
-    let mut pages = pages.filter(|(labels, _)| labels.contains("\"page\""));
+    let mut pages = found.iter().filter(|(labels, _)| labels.contains("\"page\""));
     let (_, ring) = pages.next()?;
     assert!(pages.next().is_none(), "{outage:?}: {found:#?}");
     // These two are about everything in the last minutes.

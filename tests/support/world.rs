@@ -173,8 +173,7 @@ impl World {
     pub(crate) async fn said(&self, id: u64, words: &[&str]) -> (bool, String) {
         let config = self.node(id).config();
         let mut command = tokio::process::Command::new(quorate());
-        let done = command.args(words).arg("--config").arg(config).output();
-        let done = done.await.unwrap();
+        let done = command.args(words).arg("--config").arg(config).output().await.unwrap();
         let said = [done.stdout, done.stderr].concat();
         (done.status.success(), String::from_utf8(said).unwrap())
     }
@@ -247,8 +246,7 @@ pub(crate) fn plan(curves: &[Curve]) -> Plan {
 pub(crate) fn print_log(node: &NodeProcess) {
     let log = std::fs::read_to_string(node.log()).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
-    let last = lines.get(lines.len().saturating_sub(40)..);
-    let last = last.unwrap_or_default().join("\n");
+    let last = lines.get(lines.len().saturating_sub(40)..).unwrap_or_default().join("\n");
     println!("--- the end of the log of node {}:\n{last}", node.id());
 }
 

@@ -4,6 +4,8 @@
 //! result. The only exceptions are [`SecretKey::generate`], [`SecretKey::encrypt`] and
 //! [`Sharing::split`], which use random numbers of the system.
 
+#![warn(clippy::missing_errors_doc)]
+
 pub mod authentication;
 mod base58;
 mod chain;

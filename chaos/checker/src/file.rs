@@ -37,9 +37,6 @@ pub enum ReadError {
 }
 
 /// Reads a history. Ignores empty lines, and the fields that only audit files have.
-///
-/// # Errors
-/// Returns an error with the number of the first invalid line.
 pub fn read(input: impl BufRead) -> Result<Vec<Line>, ReadError> {
     let mut lines = Vec::new();
     for (text, line) in input.lines().zip(1..) {
@@ -54,9 +51,6 @@ pub fn read(input: impl BufRead) -> Result<Vec<Line>, ReadError> {
 }
 
 /// Reads a history from a file.
-///
-/// # Errors
-/// Returns an error if the file cannot be read or has an invalid line.
 pub fn read_file(path: &Path) -> Result<Vec<Line>, ReadError> {
     let file = File::open(path).map_err(|source| ReadError::Open { path: path.to_owned(), source })?;
     read(BufReader::new(file))

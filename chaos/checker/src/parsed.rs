@@ -132,9 +132,7 @@ impl<'h> ParsedHistory<'h> {
     /// Parses the history of a cluster, which starts at the line with the number `first`.
     pub(crate) fn read(lines: &'h [Line], first: usize) -> Self {
         let mut parser = Parser::default();
-        let parsed = lines.iter().zip(first..);
-        let parsed = parsed.map(|(line, number)| parser.line(line, number));
-        let parsed = parsed.collect();
+        let parsed = lines.iter().zip(first..).map(|(line, number)| parser.line(line, number)).collect();
         let (nodes, keys) = lines.iter().find_map(run).unwrap_or_default();
         let described = || keys.iter().chain(lines.iter().filter_map(enrolled));
         let public_keys = described().map(|key| (&*key.key, &*key.public_key));

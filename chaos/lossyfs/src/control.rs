@@ -61,18 +61,12 @@ impl Control {
     }
 
     /// Waits for a power cut.
-    ///
-    /// # Errors
-    /// Returns an error if it does not happen within `limit`.
     pub fn wait_cut(&self, limit: Duration) -> Result<Cut, TimeoutError> {
         self.power.wait_until(limit, |disk| disk.cut()).map_err(|stats| late("a power cut", limit, stats))
     }
 
     /// Waits until a condition holds, for example `|stats| stats.eios > 0`. The disk is locked
     /// during the check, so `happened` must not access the mount.
-    ///
-    /// # Errors
-    /// Returns an error with `what` if it does not hold within `limit`.
     pub fn wait(&self, what: &str, limit: Duration, happened: impl Fn(&Stats) -> bool) -> Result<Stats, TimeoutError> {
         self.power
             .wait_until(limit, |disk| Some(disk.stats()).filter(&happened))

@@ -50,9 +50,6 @@ pub enum Unavailable {
 
 /// Checks whether FUSE file systems can be mounted here. It mounts one, because a container may have
 /// the device without the right to use it.
-///
-/// # Errors
-/// Returns what is missing.
 pub fn available() -> Result<(), Unavailable> {
     installed()?;
     let point = tempfile::tempdir().map_err(Unavailable::Forbidden)?;
@@ -91,9 +88,6 @@ impl Mount {
     ///
     /// **Invariant:** these threads access no file system. Other threads may use the mount, unless
     /// they hold something that these threads need.
-    ///
-    /// # Errors
-    /// Returns an error if FUSE is not available or the directory cannot be used.
     pub fn start(point: impl AsRef<Path>, options: Options) -> Result<Self, MountError> {
         Self::attach(point.as_ref(), options, &config())
     }

@@ -14,9 +14,6 @@ use crate::mount::detach;
 const TABLE: &str = "/proc/self/mountinfo";
 
 /// Unmounts everything inside a directory, even if it is in use. Returns the mounts.
-///
-/// # Errors
-/// Returns an error if the table of mounts cannot be read, or something is still mounted.
 pub fn detach_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let directory = directory.canonicalize()?;
     let found = below(&fs::read(TABLE)?, &directory);

@@ -93,8 +93,7 @@ impl FromStr for Signer {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let expected = "write http://HOST:PORT/ and the hash of a test key, such as tz1...; HTTPS is not supported";
-        let url = reqwest::Url::parse(text).ok().filter(|url| url.scheme() == "http");
-        let url = url.ok_or(expected)?;
+        let url = reqwest::Url::parse(text).ok().filter(|url| url.scheme() == "http").ok_or(expected)?;
         let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or(expected)?;
         let (prefix, key) = url.path().trim_end_matches('/').rsplit_once('/').ok_or(expected)?;
         Ok(Self {

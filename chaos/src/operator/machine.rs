@@ -69,8 +69,8 @@ pub(super) fn create_network() -> io::Result<()> {
 
 /// Returns the machines whose addresses are in a text.
 pub(super) fn named_in(text: &str) -> impl Iterator<Item = u8> {
-    let numbers = text.split("10.0.0.").skip(1);
-    let numbers = numbers.filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok());
+    let numbers =
+        text.split("10.0.0.").skip(1).filter_map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok());
     numbers.filter(|number| *number <= super::step::MACHINES)
 }
 

@@ -167,8 +167,7 @@ impl ScenarioContext {
             let bakers = [baker(1)?, baker(2)?];
             self.load = Some(Load::new(bakers, self.seed));
         }
-        let load = self.load.as_mut();
-        let load = load.ok_or_else(|| ScenarioError::step("no baker is running"))?;
+        let load = self.load.as_mut().ok_or_else(|| ScenarioError::step("no baker is running"))?;
         keys.iter().for_each(|key| load.add_key(key));
         Ok(())
     }

@@ -66,18 +66,18 @@ pub(crate) fn swap(one: &Path, other: &Path) -> Result<(), ScenarioError> {
 
 /// Returns all files in a directory and its subdirectories, sorted by path.
 pub(crate) fn files(directory: &Path) -> Result<Vec<PathBuf>, ScenarioError> {
-    let mut create_cluster = Vec::new();
+    let mut found = Vec::new();
     for entry in entries(directory)? {
         let path = entry.path();
         let kind = entry.file_type().map_err(ScenarioError::file(&path))?;
         if kind.is_dir() {
-            create_cluster.extend(files(&path)?);
+            found.extend(files(&path)?);
         } else if kind.is_file() {
-            create_cluster.push(path);
+            found.push(path);
         }
     }
-    create_cluster.sort();
-    Ok(create_cluster)
+    found.sort();
+    Ok(found)
 }
 
 fn entries(directory: &Path) -> Result<Vec<fs::DirEntry>, ScenarioError> {

@@ -144,8 +144,8 @@ impl Run {
     /// Returns an attestation for the next round.
     fn next_message(&mut self, key: &TestKey) -> Vec<u8> {
         self.round = self.round.saturating_add(1);
-        let at = Level::new(FIRST_LEVEL).zip(Round::new(self.round));
-        let at = at.map(|(level, round)| LevelRound::new(level, round));
+        let at =
+            Level::new(FIRST_LEVEL).zip(Round::new(self.round)).map(|(level, round)| LevelRound::new(level, round));
         at.map(|at| consensus(key.public_key.curve(), Kind::Attestation, CHAIN, at, 0)).unwrap_or_default()
     }
 }

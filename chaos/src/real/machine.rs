@@ -100,8 +100,9 @@ impl Machine {
         let threads = format!("/proc/{}/task", self.process.pid().unwrap_or_default());
         let look = || async {
             for thread in fs::read_dir(&threads).map_err(|error| error.to_string())? {
-                let stat = thread.and_then(|thread| fs::read_to_string(thread.path().join("stat")));
-                let stat = stat.map_err(|error| error.to_string())?;
+                let stat = thread
+                    .and_then(|thread| fs::read_to_string(thread.path().join("stat")))
+                    .map_err(|error| error.to_string())?;
                 // The state follows the name, which is in parentheses and may contain anything.
                 let rest = stat.rsplit(')').next().unwrap_or_default();
                 match rest.split_whitespace().next() {

@@ -194,8 +194,11 @@ impl Network {
 
     /// Runs shell commands in the namespace of a host, and returns their output.
     fn run(&self, host: u64, commands: &str) -> Result<String, ScenarioError> {
-        let output = self.command(host)?.args(["sh", "-euc", commands]).output();
-        let output = output.map_err(ScenarioError::system("cannot start nsenter"))?;
+        let output = self
+            .command(host)?
+            .args(["sh", "-euc", commands])
+            .output()
+            .map_err(ScenarioError::system("cannot start nsenter"))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
@@ -245,8 +248,10 @@ fn device(namespace: &File) -> io::Result<Iface> {
 fn namespace() -> Result<File, ScenarioError> {
     let name = format!("quorate-{}", std::process::id());
     let ip = |action| {
-        let output = Command::new("ip").args(["netns", action, &name]).output();
-        let output = output.map_err(ScenarioError::system("cannot start ip"))?;
+        let output = Command::new("ip")
+            .args(["netns", action, &name])
+            .output()
+            .map_err(ScenarioError::system("cannot start ip"))?;
         let error = String::from_utf8_lossy(&output.stderr);
         match output.status.success() {
             true => Ok(()),

@@ -63,14 +63,14 @@ impl World {
 
     /// Returns a machine.
     pub(crate) fn machine(&self, id: u64) -> Result<&Machine, ScenarioError> {
-        let create_cluster = self.machines.iter().find(|machine| machine.id() == id);
-        create_cluster.ok_or_else(|| ScenarioError::step(format!("there is no node {id}")))
+        let machine = self.machines.iter().find(|machine| machine.id() == id);
+        machine.ok_or_else(|| ScenarioError::step(format!("there is no node {id}")))
     }
 
     /// Returns a machine, to start, stop or change it.
     pub(crate) fn machine_mut(&mut self, id: u64) -> Result<&mut Machine, ScenarioError> {
-        let create_cluster = self.machines.iter_mut().find(|machine| machine.id() == id);
-        create_cluster.ok_or_else(|| ScenarioError::step(format!("there is no node {id}")))
+        let machine = self.machines.iter_mut().find(|machine| machine.id() == id);
+        machine.ok_or_else(|| ScenarioError::step(format!("there is no node {id}")))
     }
 
     /// Returns all machines, sorted by ID.

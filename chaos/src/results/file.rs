@@ -14,9 +14,6 @@ impl Results {
     }
 
     /// Reads a results file.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be read, or has missing or unknown fields.
     pub fn read(path: &Path) -> Result<Self, ResultsError> {
         let text =
             fs::read(path).map_err(|source| ResultsError::File { what: "cannot read", path: path.into(), source })?;
@@ -24,9 +21,6 @@ impl Results {
     }
 
     /// Reads and combines results files.
-    ///
-    /// # Errors
-    /// Returns an error if a file cannot be read.
     pub fn read_all<P: AsRef<Path>>(paths: &[P]) -> Result<Self, ResultsError> {
         let mut all = Self::default();
         for path in paths {
@@ -45,9 +39,6 @@ impl Results {
     }
 
     /// Writes a results file.
-    ///
-    /// # Errors
-    /// Returns an error if it cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), ResultsError> {
         let fails = |source| ResultsError::File { what: "cannot write", path: path.into(), source };
         if let Some(directory) = path.parent() {

@@ -84,9 +84,6 @@ impl ProcessRun {
     }
 
     /// Waits for `work` that runs inside the process. Call it from outside.
-    ///
-    /// # Errors
-    /// Returns an error as soon as the process ends.
     pub async fn outlives<T>(&self, work: impl Future<Output = T>) -> Result<T, ProcessEnded> {
         let mut ended = pin!(self.ended.notified());
         ended.as_mut().enable();
@@ -113,9 +110,6 @@ impl ProcessRun {
     }
 
     /// Runs the fault that waits at this point, if any.
-    ///
-    /// # Errors
-    /// Returns an error if the process has ended, also by that fault.
     pub fn pass(&self, fault_point: FaultPoint) -> Result<(), ProcessEnded> {
         if !self.is_alive() {
             return Err(ProcessEnded);

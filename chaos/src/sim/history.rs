@@ -87,9 +87,6 @@ fn next(counter: &mut u64) -> u64 {
 }
 
 /// Returns the lines as JSON, in the format of the checker.
-///
-/// # Errors
-/// Returns an error if a line cannot be encoded.
 pub fn json_lines(lines: &[Line]) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = Vec::new();
     for line in lines {

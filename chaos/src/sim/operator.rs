@@ -61,9 +61,6 @@ impl Operator {
     }
 
     /// Runs `quorate cluster bootstrap` on every machine.
-    ///
-    /// # Errors
-    /// Returns the error of a node, or an error if a node does not start.
     pub async fn bootstrap(&self, hosts: &[Arc<Host>]) -> Result<(), String> {
         let members: Vec<_> = hosts.iter().map(|host| host.member()).collect();
         let history = &self.sender.world.history;
@@ -88,21 +85,18 @@ impl Operator {
     }
 
     /// Enrolls the keys that the first line of the history names.
-    ///
-    /// # Errors
-    /// Returns the refusal of the cluster.
     pub async fn enroll_first_keys(&self) -> Result<(), String> {
         let keys = &self.sender.world.plan.keys;
-        let first = keys.iter().filter(|plan| !plan.later);
-        let first = first.map(|plan| enrollment(plan, 0, None));
-        let first = first.collect::<Option<_>>().ok_or("no such key")?;
+        let first = keys
+            .iter()
+            .filter(|plan| !plan.later)
+            .map(|plan| enrollment(plan, 0, None))
+            .collect::<Option<_>>()
+            .ok_or("no such key")?;
         self.enroll_all(first).await
     }
 
     /// Enrolls keys on a new cluster.
-    ///
-    /// # Errors
-    /// Returns the refusal of the cluster.
     pub async fn enroll_all(&self, keys: Vec<Enrollment>) -> Result<(), String> {
         for key in keys {
             self.insist(OperatorCommand::Enroll(Box::new(key))).await?;
@@ -111,9 +105,6 @@ impl Operator {
     }
 
     /// Sends a command to a new cluster until it is committed.
-    ///
-    /// # Errors
-    /// Returns the refusal of the cluster.
     pub async fn insist(&self, command: OperatorCommand) -> Result<(), String> {
         let machine = self.sender.world.machines().first().copied();
         let machine = machine.ok_or("no machine")?;

@@ -59,9 +59,6 @@ impl SavedSeed {
     }
 
     /// Reads all saved seeds of a directory, sorted by file name.
-    ///
-    /// # Errors
-    /// Returns an error if a file cannot be read.
     pub fn all(directory: &Path) -> Result<Vec<(String, Self)>, SavedSeedError> {
         let failed = |path: &Path, error: io::Error| SavedSeedError::File { path: path.to_owned(), error };
         let mut all = Vec::new();
@@ -82,9 +79,6 @@ impl SavedSeed {
     }
 
     /// Writes the seed to a directory.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be written.
     pub fn save(&self, directory: &Path, name: &str) -> Result<PathBuf, SavedSeedError> {
         let path = directory.join(format!("{name}.json"));
         let content = |error| SavedSeedError::Content { path: path.clone(), error };

@@ -234,8 +234,7 @@ fn connect(
     kind: RequestKind,
 ) -> Result<(ListeningProcess, Peer), CallError> {
     let refused = |text: &str| CallError::NotHandled(text.to_owned());
-    let listener = network.listener(&member.address);
-    let listener = listener.ok_or_else(|| refused("connection refused"))?;
+    let listener = network.listener(&member.address).ok_or_else(|| refused("connection refused"))?;
     if listener.key != member.fingerprint {
         return Err(refused("the peer has another key"));
     }

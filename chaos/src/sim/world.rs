@@ -44,9 +44,6 @@ impl World {
     }
 
     /// Installs a node with all keys on the next machine.
-    ///
-    /// # Errors
-    /// Returns an error if the data directory cannot be created.
     pub fn install(&self, cluster: ClusterState) -> Result<Arc<Host>, DataDirError> {
         let last = self.hosts().iter().map(|host| host.machine.0).max();
         let machine = Machine(last.unwrap_or_default().saturating_add(1));

@@ -52,9 +52,6 @@ impl FromStr for KeyRef {
 
 impl KeyRef {
     /// Returns the public key.
-    ///
-    /// # Errors
-    /// Returns an error if this is a hash, and the node does not know its key.
     pub(super) fn find(&self, reports: &KeyReports) -> Result<PublicKey, ExitError> {
         let hash = match self {
             Self::Public(key) => return Ok(key.clone()),

@@ -27,15 +27,12 @@ pub(super) struct Args {
 
 /// Creates the data directory, the node's key and the key directories, and prints
 /// `address#fingerprint`.
-///
-/// # Errors
-/// Returns an error if the data directory already contains something.
 pub(super) fn init(file: &Path, args: &Args) -> Result<(), ExitError> {
     let config = Config::load(file)?;
     config.check_disks()?;
     if file == Path::new(CONFIG) {
-        let keys = config.keystores.iter().filter_map(KeystoreConfig::dir);
-        let keys = keys.filter(|dir| !dir.starts_with(&config.data_dir));
+        let keys =
+            config.keystores.iter().filter_map(KeystoreConfig::dir).filter(|dir| !dir.starts_with(&config.data_dir));
         for dir in keys.chain([config.data_dir.as_path()]) {
             user::give_to_service(dir)?;
         }

@@ -84,9 +84,6 @@ pub(super) enum Command {
 
 impl Command {
     /// Opens the files that only the user who typed the command may be able to read.
-    ///
-    /// # Errors
-    /// Returns an error if one cannot be opened.
     pub(super) fn open_files(&mut self) -> Result<(), ExitError> {
         if let Self::Import(args) = self {
             args.secret.open()?;
@@ -133,9 +130,6 @@ impl Command {
 }
 
 /// Prints the result of a reload.
-///
-/// # Errors
-/// Returns an error if a configured keystore or key cannot be used.
 fn report_reload(loaded: &ReloadResponse) -> Result<(), ExitError> {
     output::line(&format!("keys loaded: {}", loaded.keys.len()));
     for warning in &loaded.warnings {

@@ -9,9 +9,6 @@ use node::exit::ExitError;
 use super::Cli;
 
 /// Writes all files to an existing directory.
-///
-/// # Errors
-/// Returns an error if a file cannot be written.
 pub(super) fn write(dir: &Path) -> Result<(), ExitError> {
     let cannot = |error| ExitError::io(format!("cannot write to {}: {error}", dir.display()));
     clap_mangen::generate_to(Cli::command(), dir).map_err(cannot)?;

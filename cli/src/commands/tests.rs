@@ -126,8 +126,7 @@ fn every_released_command_and_option_exists_r34() {
 
 #[test]
 fn the_keys_file_of_every_released_version_is_read_r34() {
-    let files = releases().into_iter().map(|release| release.join("keys.toml"));
-    let files = files.filter(|file| file.exists());
+    let files = releases().into_iter().map(|release| release.join("keys.toml")).filter(|file| file.exists());
     let texts = files.map(|file| std::fs::read_to_string(file).unwrap());
     let keys: Vec<_> = texts.map(|text| crate::keys_file::parse(&text).unwrap()).collect();
     // Each has the same keys, in its own words.

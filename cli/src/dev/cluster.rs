@@ -30,9 +30,6 @@ const STEP_MAX: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// Creates the files of the cluster, and keeps those of an earlier run. Starts no node.
-    ///
-    /// # Errors
-    /// Returns an error if a port is in use, or a file or token cannot be created.
     pub async fn create(plan: &Plan) -> Result<Self, ExitError> {
         let ports = (1..).zip(Ports::plan(plan.signer_port, 3)?);
         let nodes = ports.map(|(id, ports)| config::create_node(plan, id, ports));
@@ -41,9 +38,6 @@ impl Cluster {
     }
 
     /// Starts the nodes, bootstraps the cluster and enrolls its keys. Waits until all nodes can sign.
-    ///
-    /// # Errors
-    /// Returns an error if a node ends, or a step fails or takes too long.
     pub async fn start(&mut self) -> Result<(), ExitError> {
         self.nodes.iter_mut().try_for_each(NodeProcess::start)?;
         let mut command = vec!["cluster".to_owned(), "bootstrap".to_owned()];
@@ -62,9 +56,6 @@ impl Cluster {
     }
 
     /// Returns a node, to start or kill it.
-    ///
-    /// # Errors
-    /// Returns an error if there is no node with this id.
     pub fn node(&mut self, id: u64) -> Result<&mut NodeProcess, ExitError> {
         let node = self.nodes.iter_mut().find(|node| node.id() == id);
         node.ok_or_else(|| no_node(id))
@@ -76,9 +67,6 @@ impl Cluster {
     }
 
     /// Creates a client that tries these nodes in this order.
-    ///
-    /// # Errors
-    /// Returns an error if TLS cannot start or `ids` is empty.
     pub fn client(&self, ids: &[u64]) -> Result<Client, ExitError> {
         let node = |id: &u64| self.nodes.iter().find(|node| node.id() == *id);
         let urls = ids.iter().filter_map(node).map(NodeProcess::signer_url);
@@ -88,25 +76,16 @@ impl Cluster {
     }
 
     /// Returns the status of the cluster, as a node sees it.
-    ///
-    /// # Errors
-    /// Returns an error if the node does not answer.
     pub async fn status(&self, id: u64) -> Result<Status, ExitError> {
         self.admin(id)?.status().await
     }
 
     /// Returns all keys with their policies and high watermarks, as a node has them.
-    ///
-    /// # Errors
-    /// Returns an error if the node does not answer.
     pub async fn key_reports(&self, id: u64) -> Result<Vec<KeyReport>, ExitError> {
         Ok(self.admin(id)?.keys().await?.keys)
     }
 
     /// Waits until all running nodes have the same leader, and returns its id.
-    ///
-    /// # Errors
-    /// Returns an error if that takes too long.
     pub async fn leader(&self) -> Result<u64, ExitError> {
         wait_for("a leader", STEP_MAX, || async {
             let mut leaders = Vec::new();
@@ -123,18 +102,13 @@ impl Cluster {
     }
 
     /// Waits until all running nodes can serve signing requests.
-    ///
-    /// # Errors
-    /// Returns an error if a node has ended, or that takes too long.
     pub async fn ready(&mut self) -> Result<(), ExitError> {
         self.nodes.iter_mut().try_for_each(NodeProcess::check_running)?;
-        let http = http_client::builder().timeout(STEP_MAX);
-        let http = http.build().map_err(ExitError::failed)?;
+        let http = http_client::builder().timeout(STEP_MAX).build().map_err(ExitError::failed)?;
         for node in self.running() {
             let url = format!("{}/readyz", node.ops_url());
             wait_for(&format!("node {} to be ready", node.id()), STEP_MAX, || async {
-                let response = http.get(&url).send().await;
-                let response = response.and_then(reqwest::Response::error_for_status);
+                let response = http.get(&url).send().await.and_then(reqwest::Response::error_for_status);
                 response.map(drop).map_err(|error| error.to_string())
             })
             .await?;

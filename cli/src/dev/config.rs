@@ -31,9 +31,6 @@ pub struct Plan {
 }
 
 /// Writes the `node.toml` of a node, and creates its data directory if there is none.
-///
-/// # Errors
-/// Returns an error if a port is in use or a file cannot be written.
 pub(super) fn create_node(plan: &Plan, id: u64, ports: Ports) -> Result<NodeProcess, ExitError> {
     let dir = plan.dir.join(format!("node{id}"));
     disk::create_dir(&dir).map_err(ExitError::failed)?;

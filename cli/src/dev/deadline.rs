@@ -33,9 +33,6 @@ impl Deadline {
 }
 
 /// Calls `check` until it succeeds, and returns its result. Its errors say what was found instead.
-///
-/// # Errors
-/// Returns an error with the last one of `check` if it has not succeeded within `limit`.
 pub async fn wait_for<T, F>(what: &str, limit: Duration, mut check: impl FnMut() -> F) -> Result<T, ExitError>
 where
     F: Future<Output = Result<T, String>>,

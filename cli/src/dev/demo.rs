@@ -19,9 +19,6 @@ const CHAIN: ChainId = ChainId(*b"qdev");
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the demo.
-///
-/// # Errors
-/// Returns an error if a node breaks a promise or a request fails.
 pub(super) async fn run(cluster: &mut Cluster) -> Result<(), ExitError> {
     let leader = cluster.leader().await?;
     let follower = if leader == 1 { 2 } else { 1 };
@@ -43,8 +40,7 @@ async fn sign(cluster: &Cluster, leader: u64, follower: u64) -> Result<(), ExitE
     print(&format!("\n2. Ask a follower (node {follower}) to sign a block with each key"));
     for key in cluster.keys() {
         let block = message(key, Kind::Block, level, 0);
-        let signature = cluster.client(&[follower])?.sign(key, &block).await;
-        let signature = signature.map_err(ExitError::failed)?;
+        let signature = cluster.client(&[follower])?.sign(key, &block).await.map_err(ExitError::failed)?;
         print(&format!("   {}: {signature:.24}...", key.hash()));
     }
     print("   Your baker can use any node: followers forward requests to the leader.");
@@ -144,9 +140,6 @@ async fn next_level(cluster: &Cluster) -> Result<Level, ExitError> {
 }
 
 /// Prints what to do next with the running nodes.
-///
-/// # Errors
-/// Returns an error if the cluster does not answer.
 pub(super) async fn print_next_steps(cluster: &Cluster) -> Result<(), ExitError> {
     let (Some(node), Some(key)) = (cluster.nodes().first(), cluster.keys().first()) else {
         return Ok(());

@@ -14,9 +14,6 @@ use super::process::NodeProcess;
 use super::token::{self, random};
 
 /// Returns the public keys. Creates the keys first, unless an earlier run did.
-///
-/// # Errors
-/// Returns an error if a file cannot be written or a token cannot be created.
 pub(super) async fn create(plan: &Plan, nodes: &[NodeProcess]) -> Result<Vec<PublicKey>, ExitError> {
     let list = plan.dir.join("public-keys");
     if let Ok(text) = fs::read_to_string(&list) {

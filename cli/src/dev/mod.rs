@@ -57,9 +57,6 @@ const RESTART_AFTER: Duration = Duration::from_secs(10);
 
 /// Runs `quorate dev` until Ctrl-C. Call this on the main thread: the kernel kills the nodes when
 /// the thread that started them ends.
-///
-/// # Errors
-/// Returns an error if the cluster cannot start or the demo fails.
 pub fn run(args: &DevArgs) -> Result<(), ExitError> {
     let runtime = tokio::runtime::Runtime::new().map_err(ExitError::failed)?;
     runtime.block_on(async {

@@ -40,9 +40,6 @@ const RESERVED_MAX: usize = 500;
 impl Ports {
     /// Returns the ports of `count` nodes. `first` is the signer port of the first one; 0 chooses
     /// free ports.
-    ///
-    /// # Errors
-    /// Returns an error if `first` is too high, or no free ports are found.
     pub fn plan(first: u16, count: u16) -> Result<Vec<Self>, ExitError> {
         if first != 0 {
             return Self::from(first, count).ok_or_else(|| {

@@ -85,9 +85,6 @@ impl NodeProcess {
     }
 
     /// Runs a `quorate` command with the configuration of this node, and returns its output.
-    ///
-    /// # Errors
-    /// Returns an error if the command cannot be started or fails.
     pub async fn run(&self, arguments: &[&str]) -> Result<String, ExitError> {
         let output = tokio::process::Command::new(&self.program)
             .args(arguments)
@@ -115,13 +112,9 @@ impl NodeProcess {
     }
 
     /// Starts the node. The kernel kills it when the calling thread ends.
-    ///
-    /// # Errors
-    /// Returns an error if the log file or the program cannot be opened.
     pub fn start(&mut self) -> Result<(), ExitError> {
         let log = self.log();
-        let out = OpenOptions::new().create(true).append(true).open(&log);
-        let out = out.map_err(file_error(&log))?;
+        let out = OpenOptions::new().create(true).append(true).open(&log).map_err(file_error(&log))?;
         let errors = out.try_clone().map_err(file_error(&log))?;
         let child = Command::new(&self.program)
             .args(["node", "--config"])
@@ -139,19 +132,12 @@ impl NodeProcess {
     }
 
     /// Sends a signal.
-    ///
-    /// # Errors
-    /// Returns an error if the node is not running.
     pub fn signal(&self, signal: Signal) -> Result<(), ExitError> {
-        let child = self.child.as_ref();
-        let child = child.ok_or_else(|| self.error(&io::ErrorKind::NotFound.into()))?;
+        let child = self.child.as_ref().ok_or_else(|| self.error(&io::ErrorKind::NotFound.into()))?;
         kill_process(Pid::from_child(child), signal).map_err(|error| self.error(&error.into()))
     }
 
     /// Kills the node and waits until it has ended. Does nothing if it is not running.
-    ///
-    /// # Errors
-    /// Returns an error if the system cannot kill it.
     pub fn kill(&mut self) -> Result<(), ExitError> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
@@ -161,9 +147,6 @@ impl NodeProcess {
     }
 
     /// Returns the exit status if the node has ended since it was started.
-    ///
-    /// # Errors
-    /// Returns an error if the system cannot tell.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>, ExitError> {
         let Some(child) = &mut self.child else {
             return Ok(None);
@@ -176,9 +159,6 @@ impl NodeProcess {
     }
 
     /// Waits until the node has ended.
-    ///
-    /// # Errors
-    /// Returns an error if it still runs after `limit`.
     pub async fn wait_ended(&mut self, limit: Duration) -> Result<ExitStatus, ExitError> {
         let what = format!("node {} to end", self.id);
         wait_for(&what, limit, || {

@@ -29,9 +29,6 @@ const SOFTHSM: [&str; 4] = [
 const LABEL: &str = "quorate-dev";
 
 /// Returns the keystores of a node with a token, for its `node.toml`.
-///
-/// # Errors
-/// Returns an error if SoftHSM is not installed.
 pub(super) fn keystores(node: &NodeProcess) -> Result<String, ExitError> {
     let module = SOFTHSM.iter().map(PathBuf::from).find(|path| path.exists());
     let module = module.ok_or_else(|| ExitError::failed("SoftHSM is not installed; install the package `softhsm2`"))?;
@@ -44,9 +41,6 @@ pub(super) fn keystores(node: &NodeProcess) -> Result<String, ExitError> {
 }
 
 /// Creates the token of a node and imports the keys. Replaces what an interrupted run has left.
-///
-/// # Errors
-/// Returns an error if SoftHSM fails or a file cannot be written.
 pub(super) async fn create(node: &NodeProcess, secrets: impl Iterator<Item = &SecretKey>) -> Result<(), ExitError> {
     let (tokens, sealed) = (node.dir.join("tokens"), node.data_dir().join("sealed"));
     for dir in [&tokens, &sealed] {
@@ -92,9 +86,6 @@ fn conf(node: &NodeProcess) -> PathBuf {
 }
 
 /// Returns a random password or PIN.
-///
-/// # Errors
-/// Returns an error if the system has no random bytes.
 pub(super) fn random() -> Result<String, ExitError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(ExitError::failed)?;

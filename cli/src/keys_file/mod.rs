@@ -51,10 +51,6 @@ struct RawKey {
 }
 
 /// Reads a `keys.toml`.
-///
-/// # Errors
-/// Returns all errors, one per line: invalid TOML, an unknown setting, a key twice, a key without
-/// chains.
 pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
     let file: File = toml::from_str(text).map_err(|error| {
         // The library would print the line, which may be a secret.

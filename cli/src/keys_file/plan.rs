@@ -48,9 +48,6 @@ pub fn plan(now: &KeyReports, wanted: &[DeclaredKey]) -> Vec<Step> {
 
 /// Tries the steps on a copy of the state. The cluster commits them one by one, so a refusal in the
 /// middle would leave a part of the file applied.
-///
-/// # Errors
-/// Returns every refusal, one per line.
 pub fn check(now: &KeyReports, steps: &[Step]) -> Result<(), String> {
     let mut state = state(now);
     // The rules would refuse the keys one by one, and not say how many to remove.

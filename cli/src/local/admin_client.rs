@@ -30,7 +30,6 @@ pub struct AdminClient {
     socket: PathBuf,
 }
 
-#[expect(clippy::missing_errors_doc, reason = "see the type")]
 impl AdminClient {
     /// Creates a client. `deadline` is the node's own deadline for a command.
     pub fn new(socket: &Path, deadline: Duration) -> Result<Self, ExitError> {

@@ -20,9 +20,6 @@ pub(crate) fn note(text: &str) {
 }
 
 /// Prints a result as JSON.
-///
-/// # Errors
-/// Returns an error if the value has no JSON form.
 pub(crate) fn json(value: &impl Serialize) -> Result<(), ExitError> {
     let text =
         serde_json::to_string(value).map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
@@ -31,9 +28,6 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), ExitError> {
 }
 
 /// Asks the operator to confirm, unless `yes` is set.
-///
-/// # Errors
-/// Returns an error if there is no terminal, or the reply is neither `yes` nor `y`.
 pub(crate) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
     if yes {
         return Ok(());
@@ -50,9 +44,6 @@ pub(crate) fn confirm(question: &str, yes: bool) -> Result<(), ExitError> {
 }
 
 /// Prints warnings, then asks the operator to confirm despite them.
-///
-/// # Errors
-/// Returns the errors of [`confirm`].
 pub(crate) fn confirm_despite(warnings: &[String], question: &str, yes: bool) -> Result<(), ExitError> {
     for warning in warnings {
         note(&format!("WARNING: {warning}"));
@@ -64,9 +55,6 @@ pub(crate) fn confirm_despite(warnings: &[String], question: &str, yes: bool) ->
 }
 
 /// Asks a question, and returns the typed line.
-///
-/// # Errors
-/// Returns an error if it cannot be read.
 pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
     write!(io::stderr(), "{question}").ok();
     let mut answer = String::new();
@@ -80,9 +68,6 @@ pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
 }
 
 /// Asks for a password without showing it.
-///
-/// # Errors
-/// Returns an error if there is no terminal, or the password is empty or too long.
 pub(crate) fn password(question: &str) -> Result<Password, ExitError> {
     let typed = rpassword::prompt_password(question).map_err(|error| {
         let what = format!("cannot ask for a password ({error}); use `--password-file`");

@@ -20,9 +20,6 @@ pub(crate) const PACKAGE_DIR: &str = "/var/lib/quorate";
 ///
 /// Call this before any thread starts and before a secret is read: Linux changes the user of one thread,
 /// and new threads inherit it.
-///
-/// # Errors
-/// Returns an error if the node belongs to another user, and this process is not root.
 pub(crate) fn become_owner(config: &Config) -> Result<(), ExitError> {
     become_owner_of(&config.data_dir)
 }
@@ -55,9 +52,6 @@ pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
 }
 
 /// Gives an empty or missing directory to the user of the service, if root creates the node for that.
-///
-/// # Errors
-/// Returns an error if the directory cannot be created.
 pub(crate) fn give_to_service(dir: &Path) -> Result<(), ExitError> {
     let Ok(Some(service)) = metadata(Path::new(PACKAGE_DIR)) else {
         return Ok(());

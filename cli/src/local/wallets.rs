@@ -26,8 +26,7 @@ impl Wallet {
     /// Returns those in the home directories of all users.
     pub(crate) fn all() -> BTreeSet<Self> {
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-        let homes = users.lines().filter_map(|user| user.split(':').nth(5));
-        let homes = homes.map(PathBuf::from).chain(env::home_dir());
+        let homes = users.lines().filter_map(|user| user.split(':').nth(5)).map(PathBuf::from).chain(env::home_dir());
         let names = [".tezos-client", ".octez-client", ".tezos-signer", ".octez-signer"];
         let dirs = homes.flat_map(|home| names.map(|name| home.join(name)));
         dirs.filter(|dir| dir.is_dir()).map(Self).collect()

@@ -14,9 +14,6 @@ use super::signatory;
 use super::{ForeignWatermark, SourceSigner, not_understood};
 
 /// Reads the watermarks of an export.
-///
-/// # Errors
-/// Returns an error if this is not such an export, or it is incomplete.
 pub(super) fn rows(file: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let not = |what: String| not_understood(file, SourceSigner::Tacoinfra, what);
     let found = items(text).map_err(not)?;

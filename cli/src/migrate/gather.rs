@@ -40,10 +40,6 @@ enum Checked {
 ///
 /// If a chain has no watermark for one kind, it gets the highest level of the other kinds, because a
 /// missing file does not mean "nothing signed yet".
-///
-/// # Errors
-/// Returns an error for each watermark that cannot be right, each source without the key, and each chain
-/// that the options do not list.
 pub fn gather(
     sources: &[(String, Vec<ForeignWatermark>)],
     keys: &[PublicKeyHash],
@@ -109,9 +105,6 @@ pub fn gather(
 
 /// Returns the chains of the imports. The first level of each is the highest imported one, or the next if
 /// no round is left on it.
-///
-/// # Errors
-/// Returns an error if there is no next level.
 pub fn first_levels(imports: &[ImportedWatermark]) -> Result<Chains, String> {
     let imported = imports.iter().map(|import| (import.chain, (import.level, import.round.is_some())));
     let first_levels = highest(imported).into_iter().map(|(chain, (level, rounds_left))| {
@@ -181,10 +174,10 @@ fn highest_levels(
     by_hand: &[ImportedWatermark],
 ) -> BTreeMap<ChainId, i64> {
     let entries = sources.iter().flat_map(|(_, entries)| entries);
-    let from_files = entries.filter(|entry| !may_be_misread(entry));
-    let from_files = from_files.filter_map(|entry| Some((entry.chain.parse().ok()?, entry.level)));
-    let by_hand = by_hand.iter();
-    let by_hand = by_hand.map(|import| (import.chain, i64::from(import.level.get())));
+    let from_files = entries
+        .filter(|entry| !may_be_misread(entry))
+        .filter_map(|entry| Some((entry.chain.parse().ok()?, entry.level)));
+    let by_hand = by_hand.iter().map(|import| (import.chain, i64::from(import.level.get())));
     highest(from_files.chain(by_hand))
 }
 

@@ -87,9 +87,6 @@ impl Display for ForeignWatermark {
 }
 
 /// Returns all values, or all errors, one per line.
-///
-/// # Errors
-/// Returns an error if there is one in `results`.
 pub fn all<T>(results: impl IntoIterator<Item = Result<T, String>>) -> Result<Vec<T>, String> {
     let mut values = Vec::new();
     let mut errors = Vec::new();

@@ -31,9 +31,6 @@ pub fn kind_of(name: &str) -> Option<Kind> {
 }
 
 /// Reads the watermarks of one file.
-///
-/// # Errors
-/// Returns an error if this is not such a file.
 pub fn watermarks(file: &str, kind: Kind, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::Octez;
     let entries = entries::<LevelAndRound>(file, signer, text)?.into_iter();
@@ -64,16 +61,12 @@ type Tree = BTreeMap<String, BTreeMap<String, Value>>;
 ///
 /// Watermarks of other keys stay. A lower watermark of one of `keys` is replaced; an equal one stays,
 /// because octez-signer may repeat its signature.
-///
-/// # Errors
-/// Returns an error if an existing file is invalid, or has a higher watermark.
 pub fn files(
     keys: &[ExportedKey],
     present: &BTreeMap<&'static str, String>,
 ) -> Result<Vec<(&'static str, String)>, String> {
     let files = all(FILES.into_iter().map(|(name, kind)| {
-        let before = present.get(name).map(|text| tree(name, text));
-        let before = before.transpose()?.unwrap_or_default();
+        let before = present.get(name).map(|text| tree(name, text)).transpose()?.unwrap_or_default();
         let mut after = before.clone();
         all(keys.iter().map(|key| {
             let watermarks = watermarks_of(key, kind);
@@ -92,8 +85,7 @@ fn watermarks_of(key: &ExportedKey, kind: Kind) -> Vec<WatermarkReport> {
     let on_chain = |chain: ChainId| {
         let is_own = |own: &&WatermarkReport| (own.chain, own.kind) == (chain, kind);
         let own = watermarks.iter().find(is_own).cloned();
-        let below = chains.first_level(chain);
-        let below = below.and_then(|first| Level::new(first.get().checked_sub(1)?));
+        let below = chains.first_level(chain).and_then(|first| Level::new(first.get().checked_sub(1)?));
         let closed = below.map(|level| WatermarkReport {
             chain,
             kind,

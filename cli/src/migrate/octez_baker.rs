@@ -43,9 +43,6 @@ pub fn chain_of(name: &str) -> Option<ChainId> {
 }
 
 /// Reads the watermarks of one chain.
-///
-/// # Errors
-/// Returns an error if this is not such a file.
 pub fn watermarks(file: &str, chain: ChainId, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::OctezBaker;
     let found: File = serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;

@@ -37,9 +37,6 @@ struct Watermark {
 
 impl Backup {
     /// Reads a backup.
-    ///
-    /// # Errors
-    /// Returns an error if this is none.
     pub fn parse(file: &str, text: &str) -> Result<Self, String> {
         let signer = SourceSigner::Quorate;
         let backup: Self = serde_json::from_str(text).map_err(|error| not_understood(file, signer, error))?;

@@ -12,9 +12,6 @@ use tezos::Kind;
 use super::{ForeignWatermark, LevelAndRound, SourceSigner, entries};
 
 /// Reads the watermarks of one chain. `chain` is the file name without `.json`.
-///
-/// # Errors
-/// Returns an error if this is not such a file.
 pub fn watermarks(file: &str, chain: &str, text: &str) -> Result<Vec<ForeignWatermark>, String> {
     let signer = SourceSigner::Signatory;
     let entries = entries::<LevelAndRound>(file, signer, text)?.into_iter();

@@ -25,9 +25,6 @@ pub enum Content {
 }
 
 /// Reads `keys.json` or an exported table.
-///
-/// # Errors
-/// Returns an error if it is neither, does not list the key, or kept its watermarks in memory only.
 pub fn content(file: &str, text: &str, keys: &[PublicKeyHash]) -> Result<Content, String> {
     let config = match serde_json::from_str(text) {
         Ok(Value::Object(config)) if config.contains_key("keys") => config,

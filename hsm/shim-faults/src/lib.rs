@@ -37,9 +37,6 @@ pub const FAULTS: &str = "QUORATE_SHIM_FAULTS";
 ///
 /// It returns the file in `deps`, because both `cargo build` and `cargo test` write that one. The
 /// file above it is written by `cargo build` only, so it may be old.
-///
-/// # Errors
-/// Returns an error with the build command if the shim is missing.
 pub fn shim() -> io::Result<PathBuf> {
     let program = env::current_exe()?;
     let dir = program.parent().unwrap_or_else(|| Path::new("."));

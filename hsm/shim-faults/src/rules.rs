@@ -158,9 +158,6 @@ impl RuleDir {
     }
 
     /// Waits for the lock. Closing the file releases it.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be created or locked.
     pub fn lock(&self) -> io::Result<File> {
         let file = File::create(self.path.join("lock"))?;
         file.lock()?;
@@ -168,9 +165,6 @@ impl RuleDir {
     }
 
     /// Returns the names of all rules, sorted.
-    ///
-    /// # Errors
-    /// Returns an error if the directory cannot be read.
     pub fn names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
@@ -184,27 +178,18 @@ impl RuleDir {
     }
 
     /// Returns how many calls a rule affected in this way.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be read.
     pub fn count(&self, name: &str, how: u8) -> io::Result<usize> {
         let bytes = read(&self.uses(name))?;
         Ok(bytes.iter().filter(|byte| **byte == how).count())
     }
 
     /// Counts a call that a rule affected. The caller must hold the lock.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be written.
     pub fn add_use(&self, name: &str, how: u8) -> io::Result<()> {
         append(&self.uses(name), &[how])
     }
 
     /// Appends a line to the log of calls. One write for each line keeps those of several processes
     /// apart.
-    ///
-    /// # Errors
-    /// Returns an error if the log cannot be written.
     pub fn log(&self, line: &str) -> io::Result<()> {
         append(&self.log_file(), format!("{line}\n").as_bytes())
     }

@@ -41,8 +41,7 @@ fn main() -> ExitCode {
     };
     let mut probe = Probe::default();
     for step in arguments {
-        let result = probe.step(&path, &step);
-        let result = result.unwrap_or_else(|error| describe(&*error));
+        let result = probe.step(&path, &step).unwrap_or_else(|error| describe(&*error));
         println!("{step}: {result}");
     }
     ExitCode::SUCCESS

@@ -40,9 +40,6 @@ pub struct Ceremony {
 /// Initializes the first token of a module that is not initialized yet. Never wipes a token.
 ///
 /// The label has 1 to 32 bytes, and each PIN is text of 4 to 255 bytes.
-///
-/// # Errors
-/// Returns an error if the label is taken, or all tokens are initialized.
 pub async fn initialize(
     launch: &LaunchConfig,
     module: &Path,
@@ -80,18 +77,12 @@ impl Ceremony {
     }
 
     /// Returns all private keys on curves of Tezos. Each has signed a challenge, or has an error.
-    ///
-    /// # Errors
-    /// Returns an error if the token fails.
     pub async fn keys(&self) -> Result<Vec<FoundKey>, HsmError> {
         self.find(Vec::new()).await
     }
 
     /// Generates a key pair. A name without an id gets a random one. A `copyable` key can be copied
     /// to other tokens until it is locked.
-    ///
-    /// # Errors
-    /// Returns an error if the name is taken, or the token has no keys on this curve.
     pub async fn generate(&mut self, curve: Curve, name: &KeyName, copyable: bool) -> Result<NewKey, HsmError> {
         let request = |id| HsmRequest::Generate { curve, name: name.or_id(id), copyable };
         self.create(request, &[]).await
@@ -101,18 +92,12 @@ impl Ceremony {
     ///
     /// If the token already has it under this name, or an import of it was killed, the result has
     /// the name in the token.
-    ///
-    /// # Errors
-    /// Returns an error if another key has the name, or the token does not accept the key.
     pub async fn import(&mut self, secret: &SecretKey, name: &KeyName) -> Result<NewKey, HsmError> {
         let request = |id| HsmRequest::Import { public_key: secret.public_key().clone(), id, name: name.clone() };
         self.create(request, secret.to_raw().as_slice()).await
     }
 
     /// Creates a request for a key of another token.
-    ///
-    /// # Errors
-    /// Returns an error if the token cannot generate RSA keys.
     pub async fn request(&mut self) -> Result<CopyRequest, HsmError> {
         let request = self.change(|id| HsmRequest::RequestCopy { id }, &[]).await?;
         softhsm::sync(&self.config.launch, &self.token)?;
@@ -120,19 +105,12 @@ impl Ceremony {
     }
 
     /// Wraps a copyable key for the request of another token.
-    ///
-    /// # Errors
-    /// Returns an error if the key is not copyable, or the token cannot wrap it.
     pub async fn send(&mut self, request: CopyRequest, name: &KeyName) -> Result<WrappedKey, HsmError> {
         let name = name.clone();
         self.call(HsmRequest::Wrap { request, name }, &[]).await
     }
 
     /// Unwraps a key for a request of this token. The key cannot leave the token again.
-    ///
-    /// # Errors
-    /// Returns an error if this token has no such request, the key was changed on its way, or the
-    /// name is taken.
     pub async fn receive(&mut self, wrapped: WrappedKey, name: &KeyName) -> Result<NewKey, HsmError> {
         let request = |id| HsmRequest::Unwrap { wrapped: Box::new(wrapped.clone()), name: name.or_id(id) };
         let new = self.create(request, &[]).await?;
@@ -150,26 +128,17 @@ impl Ceremony {
     }
 
     /// Makes it permanently impossible to copy a key.
-    ///
-    /// # Errors
-    /// Returns an error if there is no such key, or the token cannot lock it.
     pub async fn lock(&mut self, name: &KeyName) -> Result<NewKey, HsmError> {
         self.create(|_id| HsmRequest::Lock { name: name.clone() }, &[]).await
     }
 
     /// Returns the mechanism of the sealing key with this label, if the token has one.
-    ///
-    /// # Errors
-    /// Returns an error if the token fails.
     pub async fn sealing_mechanism(&self, label: &str) -> Result<Option<SealingMechanism>, HsmError> {
         let label = label.to_owned();
         self.call(HsmRequest::FindSealingKey { label }, &[]).await
     }
 
     /// Creates a sealing key, which cannot leave the token. Returns its kind, and why it is not a stronger one.
-    ///
-    /// # Errors
-    /// Returns an error if the label is taken, or the key cannot decrypt what it has encrypted.
     pub async fn make_sealing_key(&mut self, label: &str) -> Result<String, HsmError> {
         let kind = self.create_sealing_key(label).await?;
         self.restart().await?;
@@ -184,9 +153,6 @@ impl Ceremony {
 
     /// Encrypts a secret with a sealing key. Only this token can decrypt it, with the same
     /// `bound_to`.
-    ///
-    /// # Errors
-    /// Returns an error if there is no such key, or it could leave the token.
     pub async fn seal(&self, label: &str, bound_to: &str, secret: &[u8]) -> Result<Vec<u8>, HsmError> {
         let (label, bound_to) = (label.to_owned(), bound_to.to_owned());
         let request = HsmRequest::Seal { label, bound_to };

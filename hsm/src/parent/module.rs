@@ -79,9 +79,6 @@ impl Module {
     ///
     /// After an error it reconnects and signs again, so there may be more signatures than the one
     /// that it returns. The caller must never release two signatures of one message.
-    ///
-    /// # Errors
-    /// Returns an error if there is no signature within the timeout.
     pub async fn sign(&self, key: PublicKeyHash, digest: [u8; 32]) -> Result<Signature, HsmError> {
         let (now, timeout) = (Instant::now(), self.config.timeouts.sign);
         let deadline = now.checked_add(timeout).unwrap_or(now);
@@ -137,9 +134,6 @@ impl Module {
     }
 
     /// Allows to try a rejected PIN once more, at the next [`Self::refresh`].
-    ///
-    /// # Errors
-    /// Returns an error if the rejected PINs cannot be deleted.
     pub fn retry_pins(&self) -> Result<(), String> {
         self.pins.clear_rejected()
     }

@@ -14,9 +14,6 @@ use crate::{Pin, Token};
 /// The source of a PIN, and the PINs that tokens have rejected. Its methods may block.
 pub trait PinStore: Debug + Send + Sync {
     /// Reads the PIN from its source.
-    ///
-    /// # Errors
-    /// Returns an error if the source cannot be read.
     fn read(&self) -> Result<Pin, String>;
 
     /// Returns whether this token has rejected this PIN before, in any process.
@@ -41,9 +38,6 @@ pub trait PinStore: Debug + Send + Sync {
     }
 
     /// Stores durably that this token has rejected this PIN.
-    ///
-    /// # Errors
-    /// Returns an error if it cannot be stored.
     fn reject(&self, token: &Token, pin: &Pin) -> Result<(), String>;
 
     /// Returns whether this token has accepted the PIN that was read last, in any process. Unknown is `false`.
@@ -52,17 +46,11 @@ pub trait PinStore: Debug + Send + Sync {
     }
 
     /// Stores that for later processes, without anything from which the PIN could be guessed.
-    ///
-    /// # Errors
-    /// Returns an error if it cannot be stored.
     fn set_worked(&self, _token: &Token, _worked: bool) -> Result<(), String> {
         Ok(())
     }
 
     /// Deletes the rejected PINs of the token, because an operator wants to try them again.
-    ///
-    /// # Errors
-    /// Returns an error if they cannot be deleted.
     fn clear_rejected(&self) -> Result<(), String>;
 }
 

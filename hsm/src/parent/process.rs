@@ -98,8 +98,7 @@ impl Process {
         let now = Instant::now();
         let deadline = now.checked_add(timeout).unwrap_or(now);
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let frame = protocol::encode(&(number, request), secret);
-        let frame = frame.map_err(socket_error)?;
+        let frame = protocol::encode(&(number, request), secret).map_err(socket_error)?;
         let (sender, response) = oneshot::channel();
         let sent = PendingRequest { deadline, late: late.clone(), sender, _permit: permit };
         match &mut *self.pending.lock() {

@@ -41,9 +41,6 @@ fn fsync(path: &Path) -> io::Result<()> {
 
 /// Returns the files and directories of a token in SoftHSM's token directory, and the directories
 /// above it on the same disk. Each comes before the directory that names it.
-///
-/// # Errors
-/// Returns an error if a path cannot be read, or the token has no directory.
 pub fn softhsm_files(token_dir: &Path, token: &Token) -> io::Result<Vec<PathBuf>> {
     let mut own = None;
     for entry in fs::read_dir(token_dir).map_err(at(token_dir))? {
@@ -95,8 +92,13 @@ fn token_dir(launch: &LaunchConfig) -> io::Result<PathBuf> {
         let file = PathBuf::from(std::env::var_os("HOME")?).join(".config/softhsm2/softhsm2.conf");
         file.exists().then_some(file)
     };
-    let file = launch.set.get(VARIABLE).map(PathBuf::from);
-    let file = file.or_else(inherited).or_else(of_user).unwrap_or_else(|| PathBuf::from("/etc/softhsm/softhsm2.conf"));
+    let file = launch
+        .set
+        .get(VARIABLE)
+        .map(PathBuf::from)
+        .or_else(inherited)
+        .or_else(of_user)
+        .unwrap_or_else(|| PathBuf::from("/etc/softhsm/softhsm2.conf"));
     let text = fs::read_to_string(&file).map_err(at(&file))?;
     let dir = text.lines().find_map(|line| {
         let (name, value) = line.split_once('=')?;

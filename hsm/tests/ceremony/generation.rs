@@ -40,8 +40,7 @@ async fn an_imported_secret_is_in_no_file_r32() {
 async fn a_taken_name_is_an_error_and_changes_nothing() {
     let Some(tokens) = Tokens::new() else { return };
     let mut token = tokens.create("one").await;
-    let first = token.generate(Curve::P256, &named("key"), false).await;
-    let first = first.unwrap();
+    let first = token.generate(Curve::P256, &named("key"), false).await.unwrap();
     let secret = SecretKey::generate(Curve::P256).unwrap();
     let taken = [
         token.generate(Curve::Secp256k1, &named("key"), false).await,

@@ -33,9 +33,6 @@ impl Status {
     }
 
     /// Returns the id of the node with this name, address or id. An id need not be a member any more.
-    ///
-    /// # Errors
-    /// Returns an error if no node fits, or several.
     pub fn find(&self, text: &str) -> Result<u64, ExitError> {
         let mut found = self.nodes.iter().filter(|node| {
             let host = node.address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
@@ -213,8 +210,7 @@ impl Status {
             advice.push("no backup yet; run `quorate watermarks export --out DIR`".to_owned());
         }
         let newest = self.nodes.iter().filter_map(version).max();
-        let outdated = self.nodes.iter();
-        let outdated = outdated.filter(|node| version(node).is_some() && version(node) != newest);
+        let outdated = self.nodes.iter().filter(|node| version(node).is_some() && version(node) != newest);
         // The leader last, because it must transfer leadership first.
         let mut outdated: Vec<_> = outdated.collect();
         outdated.sort_by_key(|node| self.leader == Some(node.id));

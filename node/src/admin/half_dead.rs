@@ -33,8 +33,8 @@ pub(super) fn links(view: &View, times: &Times) -> Vec<String> {
         let peer = view.peers.get(&to);
         let cut = view.responding_voters(times).filter(|from| !view.reaches(*from, to));
         let cut: Vec<_> = cut.map(|from| format!("node {from}")).collect();
-        let address = peer.and_then(|peer| Some(&peer.hello.as_ref()?.address));
-        let address = address.or_else(|| Some(&view.members.get(&to)?.address));
+        let address =
+            peer.and_then(|peer| Some(&peer.hello.as_ref()?.address)).or_else(|| Some(&view.members.get(&to)?.address));
         if let Some(address) = address.filter(|_| !cut.is_empty()) {
             warnings.push(format!(
                 "{} cannot reach node {to} at {address}, although it runs; keep the other nodes running. If node {to} \

@@ -44,8 +44,8 @@ impl Open {
 
     /// Returns whether no guest at another address has this name.
     fn is_free(&self, name: &str, address: &str) -> bool {
-        let guests = self.invitation.iter().flat_map(|open| &open.guests);
-        let guests = guests.map(|guest| (&guest.member.address, &guest.name));
+        let guests =
+            self.invitation.iter().flat_map(|open| &open.guests).map(|guest| (&guest.member.address, &guest.name));
         let mut all = guests.chain(&self.names);
         all.all(|(at, taken)| at == address || taken != name)
     }
@@ -103,10 +103,12 @@ impl Admin {
             ));
         }
         let numbered = (last_id.unwrap_or(1)..).skip(1).map(|id| format!("n{id}"));
-        let names = wish.iter().flat_map(|wish| node_name(wish)).chain(numbered);
-        let mut names = names.filter(|name| staying.iter().all(|node| node.name != *name));
-        let name = names.find(|name| open.is_free(name, &address));
-        let name = name.unwrap_or_default();
+        let mut names = wish
+            .iter()
+            .flat_map(|wish| node_name(wish))
+            .chain(numbered)
+            .filter(|name| staying.iter().all(|node| node.name != *name));
+        let name = names.find(|name| open.is_free(name, &address)).unwrap_or_default();
 
         let mut with_guest = invitation.clone();
         let member = Member { address: address.clone(), fingerprint: fingerprint.unwrap_or_default() };

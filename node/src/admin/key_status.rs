@@ -67,9 +67,6 @@ pub fn key_set_to_deterministic(command: &OperatorCommand) -> Option<PublicKeyHa
 
 /// Checks that no node has this key in an HSM. With deterministic signatures, that node could no
 /// longer sign. Offline nodes are not checked.
-///
-/// # Errors
-/// Returns an error that names the nodes that do.
 pub fn check_no_token_has(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Result<(), String> {
     let in_token = |status: &&NodeKeyStatus| {
         let mut keys = status.keys.iter();

@@ -106,8 +106,7 @@ impl Admin {
         let clients = notes.iter().flat_map(|(_, checks)| checks);
         let balancers: BTreeMap<_, _> = clients.filter(|(_, count)| **count >= CHECKS_MIN).collect();
         let warnings = balancers.into_keys().filter_map(|balancer| {
-            let unknown = notes.iter().filter(|(_, checks)| !checks.contains_key(balancer));
-            let unknown = unknown.map(|(name, _)| *name).collect::<Vec<_>>().join(" and ");
+            let unknown = notes.iter().filter(|(_, checks)| !checks.contains_key(balancer)).map(|(name, _)| *name).collect::<Vec<_>>().join(" and ");
             let update = crate::ops::load_balancers::update(&self.config).join(" && ");
             (!unknown.is_empty()).then(|| {
                 format!("the load balancer {balancer} does not know {unknown}, so your baker stops if the other nodes fail; there, run `{update}`")

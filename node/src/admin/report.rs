@@ -33,11 +33,9 @@ pub fn status(admin: &Admin) -> Status {
     view.leader = view.followed_leader(&admin.times);
     let identity = admin.cluster.data_dir().identity();
     let mut members = view.members.clone();
-    let joining = view.nodes.iter();
-    let joining = joining.filter(|(_, node)| node.status == NodeStatus::Joining);
+    let joining = view.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Joining);
     members.extend(joining.map(|(id, node)| (*id, node.member.clone())));
-    let nodes = members.iter();
-    let nodes = nodes.map(|(id, member)| node(admin, &view, *id, member));
+    let nodes = members.iter().map(|(id, member)| node(admin, &view, *id, member));
     let recent = admin.metrics.recent();
     let mut unsigned: Vec<_> = recent.unsigned.values().collect();
     unsigned.retain(|unsigned| unsigned.at.elapsed() < SHOWN);
@@ -116,8 +114,7 @@ pub(super) fn keys(admin: &Admin) -> KeyReports {
     let mut keys = loaded.clone();
     keys.extend(enrolled.map(|(hash, key)| (*hash, key.public_key.clone())));
     let reports = keys.into_iter().map(|(public_key_hash, public_key)| {
-        let enrolled = state.as_ref();
-        let enrolled = enrolled.and_then(|state| state.keys.get(&public_key_hash));
+        let enrolled = state.as_ref().and_then(|state| state.keys.get(&public_key_hash));
         let watermarks = enrolled.into_iter().flat_map(|key| &key.watermarks);
         let active = watermarks.filter_map(|((chain, kind), watermark)| {
             let at_s = state.as_ref()?.granted_at_s(public_key_hash, *chain, *kind);

@@ -36,9 +36,6 @@ use crate::request::reply::{Known, Reply};
 ///
 /// It replaces the socket of an earlier run. The caller has locked the data directory, so no other
 /// node uses it.
-///
-/// # Errors
-/// Returns an error if the socket cannot be created.
 pub fn bind(path: &Path) -> io::Result<UnixListener> {
     match std::fs::remove_file(path) {
         Ok(()) => {}
@@ -51,9 +48,6 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Serves requests until `stop` turns true.
-///
-/// # Errors
-/// Returns an error if the server fails.
 pub async fn serve(listener: UnixListener, admin: Arc<Admin>, mut stop: watch::Receiver<bool>) -> io::Result<()> {
     let routes = Router::new()
         .route("/status", get(status))

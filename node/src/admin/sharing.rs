@@ -75,8 +75,7 @@ pub(crate) async fn share_records(admin: Arc<Admin>) {
         let view = admin.cluster.view().borrow().clone();
         if let Some((replica, me)) = admin.cluster.replica().zip(view.me) {
             let on_disk = Records { findings: stored.clone(), ..Records::default() };
-            let reports = view.peers.keys();
-            let reports = reports.filter_map(|id| admin.report_of(&view, *id));
+            let reports = view.peers.keys().filter_map(|id| admin.report_of(&view, *id));
             for records in reports.map(|report| report.records).chain([on_disk]) {
                 admin.witness.merge(records, &replica.state());
             }

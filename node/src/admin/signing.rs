@@ -116,8 +116,7 @@ impl<'a> Evidence<'a> {
         let grants = granted.map(|(key, (chain, kind), watermark)| {
             // A snapshot has only the time for the limit of levels. It is right for a key that
             // signs often.
-            let raised = Some(watermark.raised_at_s);
-            let raised = raised.filter(|at_s| now_s.saturating_sub(*at_s) < QUIET_S);
+            let raised = Some(watermark.raised_at_s).filter(|at_s| now_s.saturating_sub(*at_s) < QUIET_S);
             let at_s = state.granted_at_s(key, chain, kind).or(raised);
             Grant { key, chain, level: watermark.level_round.level, age_s: at_s.map(|at_s| now_s.saturating_sub(at_s)) }
         });
@@ -225,8 +224,11 @@ impl<'a> Evidence<'a> {
 
     /// Estimates when a chain reaches a level, from the levels that were requested or signed.
     fn minutes_until(&self, chain: ChainId, level: Level) -> Option<u64> {
-        let signed = self.grants.iter().filter(|grant| grant.chain == chain);
-        let signed = signed.filter_map(|grant| Some((grant.level, grant.age_s?)));
+        let signed = self
+            .grants
+            .iter()
+            .filter(|grant| grant.chain == chain)
+            .filter_map(|grant| Some((grant.level, grant.age_s?)));
         let refused = self.recent.unsigned.values().filter_map(|unsigned| {
             let (requested, _, at) = unsigned.consensus?;
             let counts = unsigned.reason == "below_first_level" && requested == chain;

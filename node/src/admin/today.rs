@@ -135,8 +135,8 @@ impl Today<'_> {
             return None;
         }
         let levels = first.get().saturating_sub(head.get());
-        let left_s = u64::from(levels).saturating_mul(LEVEL_S);
-        let left_s = left_s.saturating_sub(self.now_s.saturating_sub(tally?.head_at_s));
+        let left_s =
+            u64::from(levels).saturating_mul(LEVEL_S).saturating_sub(self.now_s.saturating_sub(tally?.head_at_s));
         let when = match left_s.div_ceil(60) {
             0 | 1 => "a minute".to_owned(),
             minutes => format!("{minutes} minutes"),
@@ -178,8 +178,7 @@ impl Today<'_> {
             let tally = self.records.tallies.get(other);
             **other == hash || delegate.is_some() && tally.and_then(|it| it.delegate) == delegate
         });
-        let signed_at_s = keys.filter_map(|(hash, key)| self.signed_at_s(*hash, key));
-        let signed_at_s = signed_at_s.max();
+        let signed_at_s = keys.filter_map(|(hash, key)| self.signed_at_s(*hash, key)).max();
         let since_s = signed_at_s.unwrap_or(key.chains_at_s);
         let quiet_s = self.now_s.saturating_sub(since_s);
         // The chain needs that long to count the last attestation as missed.

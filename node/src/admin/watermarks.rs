@@ -98,8 +98,11 @@ impl WatermarkExport {
             enrolled: KeyPolicyReport::of(key),
         });
         let votes = |status| matches!(status, NodeStatus::Voter | NodeStatus::Leaving);
-        let voters = state.nodes.iter().filter(|(_, node)| votes(node.status));
-        let voters = voters.map(|(id, node)| (*id, peers.present(*id, &node.member)));
+        let voters = state
+            .nodes
+            .iter()
+            .filter(|(_, node)| votes(node.status))
+            .map(|(id, node)| (*id, peers.present(*id, &node.member)));
         let removed = state.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Removed);
         let removed = removed.map(|(id, node)| OldNode {
             fingerprint: Fingerprint::default(),
@@ -127,9 +130,6 @@ impl WatermarkExport {
     }
 
     /// Writes a backup into a directory, and returns its path. The names of later backups sort later.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be written.
     pub fn write_into(&self, dir: &Path) -> io::Result<PathBuf> {
         let file = dir.join(format!("{}{:012}.json", self.prefix(), self.applied));
         let text = serde_json::to_vec_pretty(self)?;

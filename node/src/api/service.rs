@@ -47,8 +47,7 @@ impl SignerService {
 
     /// Handles a request.
     pub async fn respond(&self, request: Request<Body>) -> HttpResponse {
-        let response = self.try_respond(request).await;
-        let response = response.unwrap_or_else(|error| error.http());
+        let response = self.try_respond(request).await.unwrap_or_else(|error| error.http());
         self.metrics.count_response(response.status().as_u16());
         response
     }

@@ -139,9 +139,6 @@ impl MemberSpec {
 /// The members are sorted by address, so their order in `members` does not matter. Node ids count
 /// from 1 in that order, and the cluster id is a hash of all members. Fingerprints are random, so
 /// no two clusters have the same id.
-///
-/// # Errors
-/// Returns an error if the members cannot form a cluster, or this node is not one of them.
 pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding, BootstrapError> {
     if !SIZES.contains(&specs.len()) {
         return Err(BootstrapError::Size(specs.len()));

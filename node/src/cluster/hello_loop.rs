@@ -114,8 +114,11 @@ impl Inner {
             let timeout = stretch(peer_timeout(&self.times), 4, peer.distance());
             (peer.last_hello(), timeout.max(least.unwrap_or_default()))
         });
-        let response = self.clients.call(id, member, RequestKind::Hello, hello, timeout);
-        let response = response.await.map_err(|error| error.to_string())?;
+        let response = self
+            .clients
+            .call(id, member, RequestKind::Hello, hello, timeout)
+            .await
+            .map_err(|error| error.to_string())?;
         let HelloReply { trust, hello } = codec::decode(&response.body).map_err(|error| error.to_string())?;
         let boot = hello.hello.boot;
         if before.is_some_and(|before| before.0 == boot && before.1 >= hello.sequence) {

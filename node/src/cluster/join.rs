@@ -48,8 +48,10 @@ impl Cluster {
     async fn request_binding(&self, number: u64, member: &Member) -> Result<ClusterBinding, String> {
         let timeout = self.0.times.patience();
         let clients = &self.0.clients;
-        let response = clients.call(number, member, RequestKind::Join, Vec::new(), timeout);
-        let response = response.await.map_err(|error| error.to_string())?;
+        let response = clients
+            .call(number, member, RequestKind::Join, Vec::new(), timeout)
+            .await
+            .map_err(|error| error.to_string())?;
         codec::decode(&response.body).map_err(|error| error.to_string())
     }
 
@@ -64,9 +66,11 @@ impl Cluster {
 /// Returns the cluster for a node that was added to it.
 pub(super) fn binding_for(raft_node: &RaftNode, peer: Peer) -> Result<ClusterBinding, CallError> {
     let state = raft_node.replica.state();
-    let members = state.nodes.iter();
-    let members = members.filter(|(_, node)| node.status != NodeStatus::Removed);
-    let members = members.map(|(id, node)| (*id, node.member.clone()));
+    let members = state
+        .nodes
+        .iter()
+        .filter(|(_, node)| node.status != NodeStatus::Removed)
+        .map(|(id, node)| (*id, node.member.clone()));
     let binding = ClusterBinding { cluster_id: raft_node.binding.cluster_id, members: members.collect(), me: peer.id };
     match binding.members.get(&peer.id) {
         Some(member) if member.fingerprint == peer.key => Ok(binding),

@@ -156,8 +156,10 @@ impl Inner {
         let own = self.own_capabilities().criteria();
         let view = self.view.borrow();
         let own = rank(view.me.unwrap_or_default(), &own);
-        let others = view.alive(peer_timeout(&self.times)).into_iter();
-        let others = others.filter(|(id, _)| Some(*id) != lost && !view.stuck.contains_key(id));
+        let others = view
+            .alive(peer_timeout(&self.times))
+            .into_iter()
+            .filter(|(id, _)| Some(*id) != lost && !view.stuck.contains_key(id));
         let earlier = others.filter(|(id, other)| rank(*id, &other.criteria()) < own);
         u32::try_from(earlier.count()).unwrap_or_default()
     }

@@ -103,8 +103,9 @@ impl Inner {
         // A far node that returns reaches one peer some round trips before the other, which is no reason.
         *better_since = better.map(|_| better_since.unwrap_or_else(Instant::now));
         let has_lasted = |since: Instant| since.elapsed() >= view.stretch(Duration::ZERO, 10);
-        let better = better.filter(|_| !can_wait || better_since.is_some_and(has_lasted));
-        let better = better.or_else(|| transfer_target(&followers).filter(|_| view.is_leaving()));
+        let better = better
+            .filter(|_| !can_wait || better_since.is_some_and(has_lasted))
+            .or_else(|| transfer_target(&followers).filter(|_| view.is_leaving()));
         let nearer = || Some((self.nearer_leader(&view, &own, &followers)?, "to the node that the baker asks"));
         better.map(|to| (to, "to a node that can do more")).or_else(nearer)
     }
@@ -213,9 +214,6 @@ impl Cluster {
 
     /// Transfers leadership to the voter that can do most, and waits until another node leads. This
     /// may be a third one, if the voter does not take over within `election_max`.
-    ///
-    /// # Errors
-    /// Returns [`TransferError`] if no other node leads at the deadline.
     pub async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
         let mut view = self.view();
         let (raft_node, to) = loop {

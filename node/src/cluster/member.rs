@@ -192,8 +192,7 @@ impl Inner {
         });
         let state = raft_node.replica.state();
         let state_check = state_check::check(|entry| state.hash_at(entry), &reported.collect(), voters.len());
-        let acked = metrics.heartbeat.iter().flatten();
-        let acked = acked.filter_map(|(id, at)| Some((*id, ago(at.as_ref()?.elapsed())?)));
+        let acked = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| Some((*id, ago(at.as_ref()?.elapsed())?)));
         View {
             me: Some(me),
             cluster: Some(raft_node.binding.cluster_id),

@@ -159,9 +159,6 @@ fn next_step(
 }
 
 /// Checks that `voters` can replace the current voters without a loss.
-///
-/// # Errors
-/// Returns the first reason to wait.
 fn check_ready(
     cluster: &Cluster,
     raft_node: &RaftNode,

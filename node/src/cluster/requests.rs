@@ -104,17 +104,11 @@ impl Cluster {
     }
 
     /// Forwards a request for a signature to node `to`.
-    ///
-    /// # Errors
-    /// Returns an error if there is no reply.
     pub async fn forward(&self, to: u64, request: &SignerRequest, remaining: Duration) -> Result<Reply, CallError> {
         self.call(to, ForwardedAction::Sign(request.clone()), remaining).await
     }
 
     /// Asks node `to` for its parts of a signature.
-    ///
-    /// # Errors
-    /// Returns why there are none.
     pub async fn parts(&self, to: u64, request: PartRequest, remaining: Duration) -> Result<Parts, String> {
         let parts = self.call(to, ForwardedAction::Parts(request), remaining);
         parts.await.unwrap_or_else(|error| Err(error.to_string()))
@@ -126,9 +120,6 @@ impl Cluster {
     }
 
     /// Asks node `to` whether it can sign with these keys.
-    ///
-    /// # Errors
-    /// Returns an error if there is no response.
     pub async fn key_status(
         &self,
         to: u64,

@@ -85,8 +85,8 @@ impl Cluster {
         let Some(me) = me.filter(|_| delete_old && has_old) else {
             return own;
         };
-        let peers = self.shares_of_peers(false).await.into_iter();
-        let peers = peers.filter_map(|(id, shares)| Some((id, shares.ok()?.holdings)));
+        let peers =
+            self.shares_of_peers(false).await.into_iter().filter_map(|(id, shares)| Some((id, shares.ok()?.holdings)));
         let all = peers.chain([(me, own.holdings.clone())]).collect();
         let mut ids = BTreeSet::new();
         for (key, holding) in &own.holdings {
@@ -174,8 +174,7 @@ mod tests {
     fn a_split_is_complete_when_it_is_the_newest_of_all_holders() {
         let own = holdings(1, &[OLD, NEW]);
         let is_complete = |second: Holdings, fourth: Option<Holdings>| {
-            let all = [(1, own.clone()), (2, second)].into_iter();
-            let all = all.chain(fourth.map(|fourth| (4, fourth))).collect();
+            let all = [(1, own.clone()), (2, second)].into_iter().chain(fourth.map(|fourth| (4, fourth))).collect();
             is_complete(&key(), &own[&key()], &all)
         };
         let new = |holder| holdings(holder, &[OLD, NEW]);

@@ -105,10 +105,6 @@ impl Cluster {
     /// Binds this node to the cluster of these members. The member with the lowest id then writes
     /// the first membership. After a crash, the same call completes what is missing. A node that is
     /// bound accepts no other members.
-    ///
-    /// # Errors
-    /// Returns an error if the members cannot form a cluster, this node is not one of them, or it
-    /// is bound to another cluster.
     pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<Bootstrapped, ExitError> {
         let _one_at_a_time = self.0.bootstrapping.lock().await;
         if let ClusterState::Joining(_) = self.0.data_dir.cluster() {

@@ -62,8 +62,7 @@ pub(super) fn peers_address(address: Option<String>, listen: SocketAddr, checker
 pub(super) fn listen<'de, T: From<SocketAddr>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     let text = String::deserialize(from)?;
     let address: SocketAddr = text.parse().map_err(|_not_an_address| {
-        let right = with_brackets(&text, "PORT");
-        let right = right.unwrap_or_else(|| "127.0.0.1:6732".to_owned());
+        let right = with_brackets(&text, "PORT").unwrap_or_else(|| "127.0.0.1:6732".to_owned());
         D::Error::custom(format!("{text:?} is not an address and a port; write one such as \"{right}\""))
     })?;
     Ok(address.into())

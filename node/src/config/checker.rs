@@ -90,9 +90,6 @@ impl<'a> Checker<'a> {
     ///
     /// serde stops at the first error. So this removes the setting with the error and reads the rest again,
     /// until there is no error.
-    ///
-    /// # Errors
-    /// Returns an error if no single setting is wrong.
     pub(super) fn read(&mut self) -> Result<File, Diagnostics> {
         let mut settings = Spanned::new(0..self.text.len(), self.settings.clone());
         loop {

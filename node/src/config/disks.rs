@@ -15,9 +15,6 @@ impl Config {
     /// Checks that the files of the data directory and the rollback guard survive a power cut.
     ///
     /// The nodes of `quorate dev` and of tests never bake, so they may be anywhere.
-    ///
-    /// # Errors
-    /// Returns an error if the files may be missing or old afterwards.
     pub fn check_disks(&self) -> Result<(), DataDirError> {
         if env::var_os(PARENT_PID).is_some() {
             return Ok(());

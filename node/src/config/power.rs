@@ -91,8 +91,7 @@ impl<'de> Deserialize<'de> for Ups {
                 match is_host_and_port(&address) {
                     true => Ok(Self { name, address }),
                     false => {
-                        let right = with_brackets(host, &PORT.to_string());
-                        let right = right.unwrap_or_else(|| "HOST:PORT".to_owned());
+                        let right = with_brackets(host, &PORT.to_string()).unwrap_or_else(|| "HOST:PORT".to_owned());
                         Err(D::Error::custom(format!("{address:?} is not host:port; write \"{name}@{right}\"")))
                     }
                 }

@@ -53,12 +53,9 @@ impl Certificate {
 
     /// Creates a TLS acceptor that always uses the current certificate. There are no client
     /// certificates, because requests are authenticated themselves.
-    ///
-    /// # Errors
-    /// Returns an error if TLS does not work in this process.
     pub fn acceptor(self: &Arc<Self>) -> Result<TlsAcceptor, ExitError> {
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()));
-        let config = config.with_safe_default_protocol_versions();
+        let config =
+            ServerConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions();
         let config = config.map_err(|error| ExitError::failed(format!("no TLS: {error}")))?;
         let certificate = Arc::clone(self);
         let mut config = config.with_no_client_auth().with_cert_resolver(certificate);

@@ -50,9 +50,6 @@ const WORD_BYTES_MAX: usize = 512;
 const SECRET_KEY: &str = "(a secret key)";
 
 /// Checks that a typed value has no secret key. As the name of a host, it would go to a DNS server.
-///
-/// # Errors
-/// Returns an error if it has one.
 pub fn check_not_secret(typed: &str) -> Result<(), String> {
     match without_secrets(typed).contains(SECRET_KEY) {
         true => Err("this is a secret key, which does not belong here; it was sent nowhere".to_owned()),

@@ -31,9 +31,6 @@ const COMPRESSED: [(&[u8], &str); 5] = [
 ];
 
 /// Reads a text file or a pipe.
-///
-/// # Errors
-/// Returns an error that starts with the path, if it cannot be read, is too large, or is not text.
 pub fn file(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, String> {
     let text = File::open(path)
         .map_err(|error| format!("cannot be read: {error}"))
@@ -42,9 +39,6 @@ pub fn file(path: &Path, bytes_max: usize) -> Result<Zeroizing<String>, String> 
 }
 
 /// Reads everything, as it is.
-///
-/// # Errors
-/// Returns an error if it cannot be read, or is too large.
 pub fn bytes(from: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
     // Reserved completely: a growing buffer leaves copies of a secret behind.
     let limit = bytes_max.saturating_add(1);
@@ -58,9 +52,6 @@ pub fn bytes(from: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, St
 }
 
 /// Returns the content of a file as text.
-///
-/// # Errors
-/// Returns an error if it is compressed or not text.
 pub fn text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
     let bytes = decode(bytes)?;
     std::str::from_utf8(&bytes).map(|text| Zeroizing::new(text.to_owned())).map_err(|error| {
@@ -72,9 +63,6 @@ pub fn text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
 }
 
 /// Converts UTF-16 into UTF-8, and leaves out a byte order mark. Other bytes stay: a password need not be UTF-8.
-///
-/// # Errors
-/// Returns an error if the bytes are compressed, or damaged.
 pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
     let starts = |(start, _): &&(&[u8], _)| bytes.starts_with(start);
     if let Some((_, program)) = COMPRESSED.iter().find(starts) {
@@ -105,9 +93,6 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
 }
 
 /// Returns the JSON in an exported file, without the messages that a terminal has added before and after it.
-///
-/// # Errors
-/// Returns an error if there is none.
 pub fn json(text: &str) -> Result<&str, String> {
     // A line of JSON that was cut has at least one of these, and must stay.
     let is_prompt = |line: &str| line.starts_with('[') && line.contains('@');
@@ -135,9 +120,6 @@ pub fn json(text: &str) -> Result<&str, String> {
 }
 
 /// Returns a typed path without what surrounds it, with the home directory in place of `~`.
-///
-/// # Errors
-/// Returns an error if only a shell could read the path.
 pub fn path(typed: &str) -> Result<PathBuf, String> {
     let text = trim(typed);
     if let Some(name) = variable(text) {
@@ -163,9 +145,6 @@ fn home(user: &str) -> Option<PathBuf> {
 }
 
 /// The same for a path in an argument. A file may really have `$` in its name.
-///
-/// # Errors
-/// Returns an error if only a shell could read the path, or it is empty.
 pub fn argument(typed: &str) -> Result<PathBuf, String> {
     match path(typed) {
         Ok(_) if typed.is_empty() => Err("the path is empty; is its variable set?".to_owned()),
@@ -179,8 +158,7 @@ fn variable(text: &str) -> Option<String> {
     let is_start = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '{');
     let is_other = |c: char| !is_start(c) && !c.is_ascii_digit() && c != '}';
     let mut after = text.split('$').skip(1);
-    let name = after.find(|after| after.starts_with(is_start))?;
-    let name = name.split(is_other).next()?;
+    let name = after.find(|after| after.starts_with(is_start))?.split(is_other).next()?;
     // Anything else may be a part of a password in the wrong place.
     match name.contains(char::is_lowercase) {
         true => Some("a name after `$`".to_owned()),

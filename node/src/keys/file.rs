@@ -145,9 +145,6 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
 }
 
 /// Returns the public keys of all key files in a directory.
-///
-/// # Errors
-/// Returns an error if one of them cannot be opened.
 pub fn public_keys(dir: &Path, password: &Password) -> Result<Vec<PublicKey>, ExitError> {
     let files = list(dir, EXTENSION)?.into_iter();
     let signers = files.map(|path| FileSigner::open(&path, password));

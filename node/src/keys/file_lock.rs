@@ -27,9 +27,6 @@ pub struct FileLock {
 
 impl FileLock {
     /// Locks a file, and waits for it at most until the timeout.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be created or locked.
     pub fn wait(path: &Path, timeout: Duration) -> Result<LoginLock, ExitError> {
         let started = Instant::now();
         loop {
@@ -41,9 +38,6 @@ impl FileLock {
     }
 
     /// Locks a file if no other process has. Creates the file, but not its directory.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be created or locked.
     pub fn try_lock(path: &Path) -> Result<LoginLock, ExitError> {
         let failed = |error: io::Error| {
             ExitError::io(format!(

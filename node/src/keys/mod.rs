@@ -78,9 +78,6 @@ pub trait Keystore: Send + Sync {
     fn problems(&self) -> KeystoreProblems;
 
     /// Allows to try a rejected PIN once more, at the next [`Self::refresh`].
-    ///
-    /// # Errors
-    /// Returns an error if the rejected PINs cannot be deleted.
     fn retry_pins(&self) -> Result<(), String>;
 
     /// Opens the keystore again to find new keys. The receiver gets a value when that has succeeded

@@ -31,9 +31,6 @@ pub struct Password {
 
 impl Password {
     /// Creates a password from the first line of `bytes`. The error names the `source`.
-    ///
-    /// # Errors
-    /// Returns an error if the line is empty.
     pub fn first_line(bytes: &[u8], source: &str) -> Result<Self, ExitError> {
         let decoded = decode(bytes);
         let line = lines(&decoded).next().unwrap_or_default();
@@ -45,9 +42,6 @@ impl Password {
     }
 
     /// Creates a password from each line of `bytes`, as octez does. Empty lines are left out.
-    ///
-    /// # Errors
-    /// Returns an error if there is none.
     pub fn all_lines(bytes: &[u8], source: &str) -> Result<Vec<Self>, ExitError> {
         let decoded = decode(bytes);
         let others = lines(&decoded).skip(1).filter(|line| !line.is_empty());
@@ -70,9 +64,6 @@ impl Password {
     }
 
     /// Decrypts a key.
-    ///
-    /// # Errors
-    /// Returns an error if the password is wrong.
     pub fn open(&self, key: &EncryptedSecretKey) -> Result<SecretKey, DecryptError> {
         let opened = key.decrypt(&self.bytes);
         match (&self.earlier, &opened) {
@@ -118,9 +109,6 @@ fn no_password(what: String) -> ExitError {
 
 impl PasswordSource {
     /// Reads the password.
-    ///
-    /// # Errors
-    /// Returns an error if it is missing or empty, or other users can read it.
     pub fn read(&self) -> Result<Password, ExitError> {
         let (path, forbidden) = match self {
             Self::File(path) => (path.clone(), 0o077),
@@ -178,9 +166,6 @@ pub(super) fn read_private(path: &Path, forbidden: u32, bytes_max: usize) -> Res
 }
 
 /// Reads the passwords in a file that the operator named, which may be a pipe: one in each line.
-///
-/// # Errors
-/// Returns an error if it has none, or other users can read it.
 pub fn read_passwords(path: &Path, file: &File) -> Result<Vec<Password>, ExitError> {
     let name = path.display().to_string();
     let failed = |what: String| ExitError::io(format!("{name} {what}"));

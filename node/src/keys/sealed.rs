@@ -46,9 +46,6 @@ pub struct Sealed {
 
 impl Sealed {
     /// Encrypts a secret key in a token.
-    ///
-    /// # Errors
-    /// Returns an error if the token does.
     pub async fn seal(token: &Ceremony, sealing_key: &str, secret: &SecretKey) -> Result<Self, HsmError> {
         let public_key = secret.public_key().clone();
         let (format, mechanism, iv_bytes) = match token.sealing_mechanism(sealing_key).await? {
@@ -77,8 +74,8 @@ impl Sealed {
     /// the token.
     pub async fn unseal(&self, token: &Ceremony) -> Result<SecretKey, HsmError> {
         let damaged = |what: &str| HsmError::unusable(format!("it is damaged: {what}"));
-        let sealed = hex::decode([self.iv.as_str(), self.ciphertext.as_str()].concat());
-        let sealed = sealed.map_err(|_not_hex| damaged("its ciphertext is not hex"))?;
+        let sealed = hex::decode([self.iv.as_str(), self.ciphertext.as_str()].concat())
+            .map_err(|_not_hex| damaged("its ciphertext is not hex"))?;
         let bound_to = bound_to(self.format, &self.public_key.hash());
         let secret = token.unseal(&self.sealing_key, &bound_to, &sealed).await?;
         let text = std::str::from_utf8(&secret).unwrap_or_default();
@@ -90,10 +87,6 @@ impl Sealed {
     }
 
     /// Reads a sealed file without decrypting the key.
-    ///
-    /// # Errors
-    /// Returns an error if other users can access the file, it is damaged, or has another key's
-    /// name.
     pub fn read(path: &Path) -> Result<Self, ExitError> {
         let bytes = read_private(path, 0o077, FILE_BYTES_MAX)?;
         let sealed: Self = serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))?;
@@ -126,9 +119,6 @@ pub fn path(dir: &Path, key: &PublicKeyHash) -> PathBuf {
 }
 
 /// Lists the sealed files of a directory.
-///
-/// # Errors
-/// Returns an error if the directory cannot be read, or other users can write to it.
 pub fn list(dir: &Path) -> Result<Vec<PathBuf>, ExitError> {
     file::list(dir, EXTENSION)
 }

@@ -50,9 +50,6 @@ pub struct ShareReport {
 
 impl Share {
     /// Creates a share, and locks its memory.
-    ///
-    /// # Errors
-    /// Returns an error if the secret or the proof of possession does not fit the sharing.
     pub fn new(sharing: Sharing, holder: u64, possession: Signature, secret: SecretKey) -> Result<Self, &'static str> {
         check(&sharing, holder, &possession, &secret)?;
         lock_memory(&secret);

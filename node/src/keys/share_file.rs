@@ -103,9 +103,6 @@ impl ShareFile {
     }
 
     /// Checks that this is its decrypted secret.
-    ///
-    /// # Errors
-    /// Returns an error if the fields of the file do not fit together.
     pub fn check(&self, secret: &SecretKey) -> Result<(), &'static str> {
         share::check(&self.sharing, self.holder, &self.possession, secret)
     }
@@ -117,9 +114,6 @@ impl ShareFile {
     }
 
     /// Opens this content of the file at `path` with its password.
-    ///
-    /// # Errors
-    /// Returns an error if the password is wrong, or the file is sealed or damaged.
     pub fn decrypt(&self, path: &Path, password: &Password) -> Result<Share, ExitError> {
         let Locked::Encrypted(encrypted) = &self.secret else {
             let what = format!("{} is sealed; move it to the sealed files", path.display());
@@ -149,9 +143,6 @@ impl ShareFile {
 
     /// Stores this as the newest share of its key, and keeps the others. After a crash at any point, all of them are
     /// there. If `source` is one of them, only its password changes.
-    ///
-    /// # Errors
-    /// Returns an error if a file cannot be read or written.
     pub fn store(&self, dir: &Path, source: Option<&Path>) -> Result<PathBuf, ExitError> {
         let mut stored = read_all(dir)?;
         stored.retain(|(_, other)| other.key() == self.key());
@@ -189,9 +180,6 @@ fn number(path: &Path, key: PublicKeyHash) -> Option<u32> {
 }
 
 /// Reads the share files of a directory without decrypting them, the newest last.
-///
-/// # Errors
-/// Returns an error if other users can access one, or it is damaged or has a wrong name.
 pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
     let mut files = Vec::new();
     for path in file::list(dir, EXTENSION)? {

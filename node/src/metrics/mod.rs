@@ -188,9 +188,6 @@ impl Metrics {
     }
 
     /// Returns all metrics in Prometheus' text format.
-    ///
-    /// # Errors
-    /// Returns an error if a collector cannot encode its metrics.
     pub fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry.lock())?;

@@ -37,9 +37,6 @@ struct Key {
 
 impl OctezNode {
     /// Returns the consensus keys of a baker, the active one first, then its companion keys.
-    ///
-    /// # Errors
-    /// Returns an error if the octez-node does not answer, or does not know the baker.
     pub async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, ExitError> {
         let mut keys: Vec<BakerKey> = Vec::new();
         for (name, role) in [("consensus_key", KeyRole::Consensus), ("companion_key", KeyRole::Companion)] {
@@ -60,9 +57,6 @@ impl OctezNode {
     }
 
     /// Returns the last level that one of these keys has attested in the last minute. A small baker may have had no turn.
-    ///
-    /// # Errors
-    /// Returns an error if the octez-node does not answer.
     pub async fn last_attested(&self, keys: &[PublicKeyHash]) -> Result<Option<Level>, ExitError> {
         let (_, head) = self.head().await?;
         let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();

@@ -90,10 +90,6 @@ impl FromStr for OctezNode {
 
 impl OctezNode {
     /// Returns the chain and its current level.
-    ///
-    /// # Errors
-    /// Returns an error if the node does not answer, is on another chain, or is not synced, or if
-    /// the head is old.
     pub async fn head(&self) -> Result<(ChainId, Level), ExitError> {
         Ok((self.chain, self.head_and_age().await?.0))
     }
@@ -136,9 +132,6 @@ impl OctezNode {
     }
 
     /// Reads an address, which may lack its port, and asks the node for its chain.
-    ///
-    /// # Errors
-    /// Returns an error if the address is wrong, or no octez-node answers there.
     pub async fn find(text: &str) -> Result<Self, ExitError> {
         let full = match text.parse::<IpAddr>() {
             Ok(address) => SocketAddr::new(address, 8732).to_string(),
@@ -194,8 +187,7 @@ impl OctezNode {
                 self.http.get_or_init(|| http)
             }
         };
-        let answer = http.get(format!("{}{path}", self.node)).send().await;
-        let answer = answer.map_err(unreachable)?;
+        let answer = http.get(format!("{}{path}", self.node)).send().await.map_err(unreachable)?;
         let status = answer.status();
         if status.is_redirection() {
             let location = answer.headers().get(LOCATION);

@@ -42,8 +42,10 @@ pub fn update(config: &Config) -> [String; 2] {
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
     let (signer, ops) = (signer.port(), ops.port());
     let from = |file: &str, start: &str| -> Vec<String> {
-        let first = file.lines().filter(|line| line.trim().starts_with(start));
-        let first = first.filter(|line| line.contains(EXAMPLE) || line.contains(EXAMPLE_STANDS_FOR));
+        let first = file
+            .lines()
+            .filter(|line| line.trim().starts_with(start))
+            .filter(|line| line.contains(EXAMPLE) || line.contains(EXAMPLE_STANDS_FOR));
         let of_nodes = first.flat_map(|line| {
             (101..).zip(hosts).map(move |(stands_for, (name, host))| {
                 line.replace(" n1 ", &format!(" {name} "))
@@ -81,8 +83,8 @@ mod tests {
     #[test]
     fn the_lines_are_like_those_of_the_examples() {
         let port = |port| SocketAddr::from(([0, 0, 0, 0], port));
-        let hosts = [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")];
-        let hosts = hosts.map(|(name, host)| (name.to_owned(), host));
+        let hosts =
+            [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")].map(|(name, host)| (name.to_owned(), host));
         let lines = new_lines(&hosts, port(6732), port(7201));
         let examples = [HAPROXY, NGINX].concat();
         let examples: Vec<&str> = examples.lines().collect();

@@ -55,9 +55,6 @@ pub struct Acceptors {
 
 impl Acceptors {
     /// Creates them for the node with this key. `pins` has the keys of its peers.
-    ///
-    /// # Errors
-    /// Returns an error if the crypto provider has no TLS 1.3.
     pub fn new(own_key: &OwnKey, pins: &PinSet) -> Result<Self, rustls::Error> {
         Ok(Self {
             peers: Arc::new(server_config(own_key, pins)?),

@@ -83,9 +83,6 @@ impl CandidateFilter {
     }
 
     /// Checks that a candidate whose log ends at `last` may lead.
-    ///
-    /// # Errors
-    /// Returns an error if it gets no vote.
     pub fn check(&self, last: Option<LogId>) -> Result<(), CandidateRejected> {
         if !self.has_listened.load(Ordering::Relaxed) {
             return Err(CandidateRejected::Listening);

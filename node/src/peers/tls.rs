@@ -25,9 +25,6 @@ pub struct OwnKey(Arc<CertifiedKey>);
 
 impl OwnKey {
     /// Reads the key from a node's identity.
-    ///
-    /// # Errors
-    /// Returns an error if rustls does not accept it as an Ed25519 key.
     pub fn new(key: &NodeKey) -> Result<Self, Error> {
         let private = PrivatePkcs8KeyDer::from(key.pkcs8().to_vec());
         let private = default_provider().key_provider.load_private_key(private.into())?;
@@ -135,17 +132,11 @@ pub(super) const STRANGERS: &[u8] = b"quorate-stop";
 ///
 /// **Invariant:** no session is resumed. A resumed handshake calls no verifier, so it would let a
 /// removed peer in.
-///
-/// # Errors
-/// Returns an error if the crypto provider has no TLS 1.3.
 pub fn server_config(own_key: &OwnKey, pins: &PinSet) -> Result<ServerConfig, Error> {
     server(own_key, PinVerifier::Client(pins.clone()), PROTOCOL)
 }
 
 /// Returns a configuration that accepts the nodes of any cluster, for [`STRANGERS`].
-///
-/// # Errors
-/// Returns an error if the crypto provider has no TLS 1.3.
 pub(super) fn strangers_server_config(own_key: &OwnKey) -> Result<ServerConfig, Error> {
     server(own_key, PinVerifier::Anyone, STRANGERS)
 }
@@ -162,25 +153,16 @@ fn server(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<Server
 }
 
 /// Returns a configuration that accepts only the key `pin` of `node`.
-///
-/// # Errors
-/// Returns an error if the crypto provider has no TLS 1.3.
 pub fn client_config(own_key: &OwnKey, node: u64, pin: Fingerprint) -> Result<ClientConfig, Error> {
     client(own_key, PinVerifier::Server { node, pin }, PROTOCOL)
 }
 
 /// Returns a configuration that accepts the nodes of any cluster, for [`STRANGERS`].
-///
-/// # Errors
-/// Returns an error if the crypto provider has no TLS 1.3.
 pub(super) fn strangers_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
     client(own_key, PinVerifier::Anyone, STRANGERS)
 }
 
 /// Returns a configuration that accepts any key, to find out which one a node has.
-///
-/// # Errors
-/// Returns an error if the crypto provider has no TLS 1.3.
 pub(super) fn any_client_config(own_key: &OwnKey) -> Result<ClientConfig, Error> {
     client(own_key, PinVerifier::Anyone, PROTOCOL)
 }

@@ -43,9 +43,6 @@ pub struct TlsTransport {
 
 impl TlsTransport {
     /// Creates the transport of the node with this key, which listens here.
-    ///
-    /// # Errors
-    /// Returns an error if the key cannot be used for TLS.
     pub fn new(key: &NodeKey, listener: TcpListener) -> Result<Arc<Self>, rustls::Error> {
         Ok(Arc::new(Self {
             key: OwnKey::new(key)?,
@@ -294,8 +291,7 @@ pub async fn key_at(address: &str) -> Option<Fingerprint> {
         let config = any_client_config(&own_key).ok()?;
         // It ends before the server has checked our key, which it does not know.
         let others = Addresses::default();
-        let stream = connect(Arc::new(config), address, &others, RESPONSE_TIMEOUT);
-        let stream = stream.await.ok()?;
+        let stream = connect(Arc::new(config), address, &others, RESPONSE_TIMEOUT).await.ok()?;
         let (_, tls) = stream.get_ref();
         Some(fingerprint_of(tls.peer_certificates()?.first()?))
     };

@@ -25,9 +25,6 @@ pub const PACKET_MAX: u16 = 1024;
 /// says who sent it.
 pub trait Transport: Debug + Send + Sync + 'static {
     /// Serves requests from the keys in `pins`, until the future is dropped. Called once.
-    ///
-    /// # Errors
-    /// Returns an error if this node's own key cannot be used.
     fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError>;
 
     /// Sends a request to node `to`, if that has the key in `member`, and waits for the response.
@@ -60,9 +57,6 @@ pub type TransportError = Box<dyn Error + Send + Sync>;
 pub trait PeerService: Debug + Send + Sync + 'static {
     /// Checks whether `peer` may send a request of this kind. A transport calls this before it reads
     /// a large request, or one from another cluster.
-    ///
-    /// # Errors
-    /// Returns an error if the request would be rejected.
     fn check(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<(), CallError>;
 
     /// Handles a request.

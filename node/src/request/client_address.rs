@@ -21,8 +21,7 @@ impl ClientAddress {
     pub fn of<B>(request: &Request<B>) -> Self {
         // Each load balancer adds the address that it sees at the end.
         let headers = request.headers().get_all("x-forwarded-for");
-        let last = headers.iter().next_back();
-        let last = last.and_then(|value| value.to_str().ok()?.rsplit(',').next());
+        let last = headers.iter().next_back().and_then(|value| value.to_str().ok()?.rsplit(',').next());
         Self {
             connection: request.extensions().get().map(SocketAddr::ip),
             reported: last.and_then(|text| parse(text.trim())),

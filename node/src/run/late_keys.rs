@@ -37,9 +37,6 @@ pub(super) struct LateKeys {
 
 impl LateKeys {
     /// Opens the keystores. Only under systemd, some of them may be missing.
-    ///
-    /// # Errors
-    /// Returns an error that cannot pass while this process runs, such as a wrong password.
     pub(super) fn open(config: &[KeystoreConfig], bakers: &[PublicKey]) -> Result<Self, ExitError> {
         let files = files(config);
         let (keyring, opened) = Keyring::open(config);

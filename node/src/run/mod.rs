@@ -87,17 +87,16 @@ fn start(file: &Path) -> Result<(), ExitError> {
         .enable_all()
         .build()
         .map_err(|error| io_error("cannot start threads", &error))?;
-    let hangup = runtime.block_on(async { catch_hangup() });
-    let hangup = hangup.map_err(|error| io_error("cannot catch signals", &error))?;
+    let hangup =
+        runtime.block_on(async { catch_hangup() }).map_err(|error| io_error("cannot catch signals", &error))?;
 
     let certificate = config.signer.tls.as_ref().map(|files| {
         let is_missing = |_: &ExitError| !files.certificate.exists() || !files.key.exists();
         retry(|| Certificate::open(files), is_missing)
     });
     let certificate = certificate.transpose()?.map(Arc::new);
-    let audit = config.audit_file.as_deref();
-    let audit = audit.map(|path| retry(|| AuditFile::open(path), |_| true));
-    let audit = audit.transpose()?.map(Arc::new);
+    let audit =
+        config.audit_file.as_deref().map(|path| retry(|| AuditFile::open(path), |_| true)).transpose()?.map(Arc::new);
     // Before the keystores, which may be in the data directory: if that is missing, the error says
     // so (R9).
     let guard = config.rollback_guard_file.as_deref();

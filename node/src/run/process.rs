@@ -30,9 +30,6 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Makes the kernel kill this process when the thread that started it ends, if `quorate dev` or a
 /// test started it. Call this before anything is opened.
-///
-/// # Errors
-/// Returns an error if the kernel refuses, or that process has already ended.
 pub fn die_with_parent() -> io::Result<()> {
     let Ok(expected) = env::var(PARENT_PID) else {
         return Ok(());
@@ -50,9 +47,6 @@ pub fn die_with_parent() -> io::Result<()> {
 
 /// Protects secrets in memory and files: no core dumps, no access by other processes of this user,
 /// and new files that only this user can read.
-///
-/// # Errors
-/// Returns an error if the kernel refuses.
 pub fn harden() -> Result<(), ExitError> {
     umask(Mode::RWXG | Mode::RWXO);
     let none = Rlimit { current: Some(0), maximum: Some(0) };
@@ -66,9 +60,6 @@ pub fn harden() -> Result<(), ExitError> {
 /// A node that has no file left for its rollback guard stops. So the limit must allow everything
 /// that the configuration allows at the same time. It gets no higher, because HSM modules inherit
 /// it, and some of them loop over every possible file.
-///
-/// # Errors
-/// Returns an error if the hard limit is too low.
 pub(super) fn allow_open_files(limits: &Limits) -> Result<(), ExitError> {
     let connections_max = limits.connections_max;
     let needed =
@@ -100,9 +91,6 @@ pub struct Signals {
 
 impl Signals {
     /// Catches both signals from now on.
-    ///
-    /// # Errors
-    /// Returns an error if the system does not allow that.
     pub fn catch() -> io::Result<Self> {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }

@@ -46,8 +46,7 @@ impl ChainHead {
             let head = read.ok();
             level.set(head.map_or(0, |(_, level)| level.get().into()));
             let before = self.0.send_replace(head);
-            let rise = head.zip(before);
-            let rise = rise.map_or(0, |((_, now), (_, then))| now.get().saturating_sub(then.get()));
+            let rise = head.zip(before).map_or(0, |((_, now), (_, then))| now.get().saturating_sub(then.get()));
             let next = pause.saturating_mul(LEVELS_BETWEEN).checked_div(rise);
             // It only doubles, because a short pause says little about the speed of the chain.
             let longest = pause.saturating_mul(2).min(interval.saturating_mul(MINUTE));

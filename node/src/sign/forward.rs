@@ -55,9 +55,6 @@ impl Forwarder {
 
     /// Waits for a moment, until another node leads, or until the leader trusts this node after its start. Call
     /// it when `leader` did not reply, does not lead, or cannot sign now.
-    ///
-    /// # Errors
-    /// Returns an error if the request has waited long enough.
     pub(super) async fn retry(&self, leader: u64, context: &mut RequestContext<'_>) -> Result<(), Failed> {
         let (now, ends) = (Instant::now(), self.wait_ends(context));
         if now >= ends {

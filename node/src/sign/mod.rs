@@ -334,8 +334,8 @@ impl SignPath {
         };
         context.entry = Some(permit.entry());
         let signing = self.sign_permit(permit, context);
-        let released = self.metrics.time(Stage::Sign, signing).await;
-        let released = released.map_err(|error| self.cannot_sign(&error, context))?;
+        let released =
+            self.metrics.time(Stage::Sign, signing).await.map_err(|error| self.cannot_sign(&error, context))?;
         Ok(context.release(&released, false, self.replica.auditor()))
     }
 

@@ -66,8 +66,7 @@ impl SignPath {
                 return Ok(None);
             }
         };
-        let shares = self.keyring.shares(&request.key);
-        let shares = shares.map_err(|error| self.cannot_sign(&error, context))?;
+        let shares = self.keyring.shares(&request.key).map_err(|error| self.cannot_sign(&error, context))?;
         let checked = self.check_baker(&shares, request);
         Ok(Some(SharedRequest { request, checked: checked.map_err(|refusal| context.refuse(refusal))?, shares }))
     }
@@ -129,17 +128,14 @@ impl SignPath {
     /// Makes this node's parts for another node, or says why not. The checks are in the order of
     /// `docs/dev/shared-keys.md`.
     pub(super) async fn give_parts(&self, from: u64, asked: PartRequest, deadline: Instant) -> Result<Parts, String> {
-        let shares = self.keyring.shares(&asked.request.key);
-        let mut shares = shares.map_err(|error| error.what)?;
+        let mut shares = self.keyring.shares(&asked.request.key).map_err(|error| error.what)?;
         shares.retain(|share| asked.splits.contains(&share.sharing().id()));
         if shares.is_empty() {
             return Err("its share is of another split".to_owned());
         }
-        let request = self.check_baker(&shares, &asked.request);
-        let request = request.map_err(|refusal| refusal.to_string())?;
+        let request = self.check_baker(&shares, &asked.request).map_err(|refusal| refusal.to_string())?;
         // The entries come through the same connection, so waiting requests must not fill it.
-        let waiting = self.waiting_parts.try_acquire();
-        let waiting = waiting.map_err(|_full| "it is behind, or overloaded")?;
+        let waiting = self.waiting_parts.try_acquire().map_err(|_full| "it is behind, or overloaded")?;
         let deadline = deadline.min(after(self.cluster.stretch(self.sign_timeout, 2)));
         if !mutant::active(Mutant::PartBeforeApplied) && !self.replica.applied(asked.entry, deadline).await {
             return Err(format!("it has not applied entry {} yet", asked.entry));
@@ -148,8 +144,7 @@ impl SignPath {
         if self.cluster.has_retired() {
             return Err("it can never sign again".to_owned());
         }
-        let grant = self.replica.grant_part(request, from);
-        let grant = grant.map_err(|refusal| refusal.to_string())?;
+        let grant = self.replica.grant_part(request, from).map_err(|refusal| refusal.to_string())?;
         Ok(make_parts(&shares, &grant))
     }
 

@@ -150,8 +150,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the chain to count on: that of the octez-node, or else the one on which the key signed last.
 fn chain_of(key: &EnrolledKey, node: Option<&OctezNode>) -> Option<ChainId> {
-    let own = node.map(OctezNode::chain);
-    let own = own.filter(|chain| key.policy.chains.first_level(*chain).is_some());
+    let own = node.map(OctezNode::chain).filter(|chain| key.policy.chains.first_level(*chain).is_some());
     let watermarks = key.watermarks.iter();
     let last = watermarks.max_by_key(|(_, watermark)| watermark.raised_at_s);
     own.or_else(|| last.map(|((chain, _), _)| *chain))
@@ -162,8 +161,10 @@ impl Poll<'_> {
     async fn update(&self, tally: &mut Tally, signed: &Signed, answers: &mut Answers) -> u32 {
         let Position { level, cycle, cycle_position } = self.position;
         // The silent levels of a new key are missed on purpose, and the chain counts them a moment later.
-        let was_silent = tally.head.zip(signed.first_level);
-        let was_silent = was_silent.is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINAL));
+        let was_silent = tally
+            .head
+            .zip(signed.first_level)
+            .is_some_and(|(head, first)| head.get() < first.get().saturating_add(FINAL));
         if !tally.set_head(level, self.now_s) {
             return 0;
         }
@@ -211,8 +212,7 @@ impl Poll<'_> {
         }
         // A block has the attestations of the one before.
         let blocks = signed.attestations.iter().filter_map(|level| level.next());
-        let block = blocks.filter(|block| *block <= self.position.level).max();
-        let block = block.filter(|_| answers.block_in == 0)?;
+        let block = blocks.filter(|block| *block <= self.position.level).max().filter(|_| answers.block_in == 0)?;
         answers.block_in = RETRY_MINUTES;
         self.node.delegate_of(signed.hash, block).await.ok()?
     }

@@ -27,9 +27,6 @@ pub trait SerdeForm: Sized {
     fn to_form(&self) -> Self::Form;
 
     /// Returns the value of a form.
-    ///
-    /// # Errors
-    /// Returns an error if openraft refuses the membership.
     fn from_form(form: Self::Form) -> Result<Self, CodecError>;
 }
 

@@ -27,17 +27,11 @@ impl DataDir {
     ///
     /// After a crash, `open` refuses the directory and `create` completes it: the file `creating`
     /// is written first and deleted last.
-    ///
-    /// # Errors
-    /// Returns an error if the directory is not empty or cannot be written.
     pub fn create(path: &Path) -> Result<Fingerprint, DataDirError> {
         Self::create_with(path, ClusterState::None)
     }
 
     /// Creates a node like [`create`](Self::create), for example one that will join a cluster.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`create`](Self::create).
     pub fn create_with(path: &Path, cluster: ClusterState) -> Result<Fingerprint, DataDirError> {
         disk::create_dir(path)?;
         let directory = Directory::lock(path)?;
@@ -47,9 +41,6 @@ impl DataDir {
 
     /// Creates a node where there may be one already. Deletes nothing: the files of the old node move
     /// into a new directory `old-node-1`, which is returned. Key files stay where they are.
-    ///
-    /// # Errors
-    /// Returns an error if a process uses the directory, or it cannot be written.
     pub fn create_again(
         path: &Path,
         mirror: Option<&Path>,

@@ -17,9 +17,6 @@ impl PeerRecords {
     }
 
     /// Compares a hello with the record of the peer, and updates the record.
-    ///
-    /// # Errors
-    /// Returns the first reason not to trust the peer.
     pub fn check(&self, peer: u64, hello: &Hello) -> Result<(), PeerCheckError> {
         self.0.lock().entry(peer).or_default().check(hello)
     }

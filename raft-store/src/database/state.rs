@@ -13,9 +13,6 @@ pub(crate) type Row = (Vec<u8>, Vec<u8>);
 
 impl Log {
     /// Replaces the snapshot and syncs it, unless the published one is newer.
-    ///
-    /// # Errors
-    /// Returns an error if the write fails.
     pub fn publish_snapshot(&self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
         if mutant::active(Mutant::PurgeBeforeSnapshotDurable) {
             return Ok(());
@@ -24,9 +21,6 @@ impl Log {
     }
 
     /// Reads the published snapshot.
-    ///
-    /// # Errors
-    /// Returns an error if it is unreadable or has a wrong checksum.
     pub fn snapshot(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         self.database.snapshot()
     }

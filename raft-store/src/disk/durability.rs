@@ -70,14 +70,10 @@ const CONTAINER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 const LAYERS_MAX: usize = 16;
 
 /// Checks that fsynced files survive a power cut in a directory, or in its nearest parent that exists.
-///
-/// # Errors
-/// Returns the first reason why they may not.
 pub fn check(path: &Path) -> Result<(), Doubt> {
     // With the dot, the kernel mounts a directory that is mounted when it is used.
     let exists = |dir: &&Path| dir.join(".").try_exists().unwrap_or(true);
-    let existing = path.ancestors().find(exists);
-    let existing = existing.unwrap_or_else(|| Path::new("."));
+    let existing = path.ancestors().find(exists).unwrap_or_else(|| Path::new("."));
     let existing = match existing.as_os_str().is_empty() {
         true => Path::new("."),
         false => existing,
@@ -96,9 +92,6 @@ pub fn check(path: &Path) -> Result<(), Doubt> {
 
 /// Checks that the volume which `/etc/fstab` has for a file is mounted. Otherwise, a node could start
 /// with an old copy of its data.
-///
-/// # Errors
-/// Returns an error that names the volume.
 pub fn check_mounted(path: &Path) -> io::Result<()> {
     let read = |file| fs::read(file).unwrap_or_default();
     let (fstab, mounts) = (read("/etc/fstab"), read("/proc/self/mountinfo"));

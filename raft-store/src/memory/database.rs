@@ -67,9 +67,12 @@ impl Database for MemoryDatabase {
 
     fn rows(&self, family: Family, first: &[u8]) -> Result<Rows<'_>, StoreError> {
         let content = self.disk.lock_for(self.epoch)?;
-        let rows = content.live.rows.range((family, first.to_vec())..);
-        let rows = rows.take_while(|((other, _), _)| *other == family);
-        let rows = rows.map(|((_, key), value)| Ok((key.clone(), value.clone())));
+        let rows = content
+            .live
+            .rows
+            .range((family, first.to_vec())..)
+            .take_while(|((other, _), _)| *other == family)
+            .map(|((_, key), value)| Ok((key.clone(), value.clone())));
         Ok(Box::new(rows.collect::<Vec<_>>().into_iter()))
     }
 

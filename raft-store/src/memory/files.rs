@@ -27,9 +27,6 @@ struct MemoryFiles {
 
 impl MemoryDisk {
     /// Creates a node, as [`DataDir::create`] does.
-    ///
-    /// # Errors
-    /// Returns an error if the disk has a node.
     pub fn create_node(&self, key: NodeKey, cluster: ClusterState) -> Result<(), DataDirError> {
         if self.has_node() {
             return Err(DataDirError::Exists(self.path().to_owned()));
@@ -38,9 +35,6 @@ impl MemoryDisk {
     }
 
     /// Starts the node, as [`DataDir::open`] does. `nonce` must be different for each start.
-    ///
-    /// # Errors
-    /// Returns an error if there is no node, if it runs already, or if anything is damaged.
     pub fn open_node(&self, nonce: [u8; 16]) -> Result<DataDir, DataDirError> {
         if !self.has_node() {
             return Err(DataDirError::Empty(self.path().to_owned()));

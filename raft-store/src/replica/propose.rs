@@ -100,9 +100,6 @@ impl Replica {
     /// Confirms this node's state: waits until a majority has confirmed that it leads, and it has
     /// applied everything that was committed before the call. A refusal that rests on this node's
     /// state must be checked again after that (P4). A grant never needs it.
-    ///
-    /// # Errors
-    /// Returns an error if this node is not confirmed by `deadline`.
     pub async fn confirm(&self, deadline: Instant) -> Result<(), CommitError> {
         let confirmed = async {
             loop {

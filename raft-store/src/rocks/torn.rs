@@ -36,9 +36,6 @@ pub(super) struct Logs {
 
 /// Cuts off the unreadable end of the newest log, if everything up to the guard is readable.
 /// Nothing is cut if the guard has no number of a write.
-///
-/// # Errors
-/// Returns an error that names the log, if a write up to the guard is unreadable or missing.
 pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<Logs, StoreError> {
     let copy = copy_path(dir);
     disk::remove(&copy)?;

@@ -138,8 +138,7 @@ mod tests {
     use super::*;
 
     fn put(log: &mut Vec<u8>, kind: u8, payload: &[u8]) {
-        let sum = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload);
-        let sum = sum.rotate_right(15).wrapping_add(0xa282_ead8);
+        let sum = crc32c::crc32c_append(crc32c::crc32c(&[kind]), payload).rotate_right(15).wrapping_add(0xa282_ead8);
         log.extend(sum.to_le_bytes());
         log.extend(u16::try_from(payload.len()).unwrap().to_le_bytes());
         log.push(kind);

@@ -230,8 +230,8 @@ fn check_rise(request: &Advance, level: Level, limit: u64) -> Result<u64, Refusa
 /// **Invariant:** this never changes. After an upgrade, each node applies other entries that the old
 /// version has committed, and all must come to the same state.
 fn limit_one_rise(key: &EnrolledKey, request: &Advance, at_s: u64) -> Result<u64, Refusal> {
-    let watermark = key.watermarks.get(&(request.chain, request.kind));
-    let watermark = watermark.map(|found| (found.level_round.level, found.raised_at_s));
+    let watermark =
+        key.watermarks.get(&(request.chain, request.kind)).map(|found| (found.level_round.level, found.raised_at_s));
     let first_level = first_level_set(key, request.chain);
     let Some((level, raised_at_s)) = watermark.max(first_level) else {
         return Ok(at_s);

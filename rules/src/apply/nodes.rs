@@ -43,9 +43,8 @@ pub(super) fn change(state: &mut State, join: &[Member], leave: &BTreeSet<u64>) 
     let stay = nodes.values().filter(|node| node.status.stays());
     let size = stay.count();
     if nodes != state.nodes && !SIZES.contains(&size) {
-        let joining = state.nodes.iter();
-        let joining = joining.filter(|(_, node)| node.status == NodeStatus::Joining);
-        let joining = joining.map(|(id, _)| *id).collect();
+        let joining =
+            state.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Joining).map(|(id, _)| *id).collect();
         return Err(Refusal::ClusterSize { size, joining });
     }
     state.nodes = nodes;

@@ -67,8 +67,7 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
 #[test]
 fn a_node_that_works_is_not_given_up_by_mistake() {
     let site = Site::of_three();
-    let line = site.script(1, "invite n2 --yes").unwrap();
-    let line = line.replace("quorate ", "");
+    let line = site.script(1, "invite n2 --yes").unwrap().replace("quorate ", "");
     site.run(2, &line).ends(1, "n2 runs here, and works. ... (yes/no): «no» quorate: the node stays as it is.");
     site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
     let refused = |words: &str, expected: &str| {

@@ -24,8 +24,7 @@ impl Site {
 
     /// Gives the newest backup of one machine to others.
     fn copy_backup(&self, from: u8, to: &[u8]) -> WatermarkExport {
-        let files = fs::read_dir(self.path(from, "backups")).unwrap();
-        let files = files.map(|file| file.unwrap().path());
+        let files = fs::read_dir(self.path(from, "backups")).unwrap().map(|file| file.unwrap().path());
         let newest = files.filter(|file| file.extension().unwrap() == "json").max();
         let text = fs::read_to_string(newest.unwrap()).unwrap();
         for machine in to {

@@ -17,8 +17,7 @@ async fn a_node_with_another_baker_does_not_count_as_a_spare() {
     let (mut world, _split) = enrolled().await;
     let other = SecretKey::generate(Curve::Ed25519).unwrap();
     let config = world.node(3).dir.join("node.toml");
-    let wrong = fs::read_to_string(&config).unwrap();
-    let wrong = wrong.replace(BAKER, &other.public_key().to_string());
+    let wrong = fs::read_to_string(&config).unwrap().replace(BAKER, &other.public_key().to_string());
     disk::write_atomically(&config, &[wrong.as_bytes()]).unwrap();
     world.kill(3);
     world.start(3);

@@ -104,8 +104,7 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     computer.refuses(import, "bakers = ");
     configure(SETTINGS);
     computer.refuses(import, "wrong password");
-    let by_hand = String::from_utf8_lossy(password(0)).to_lowercase();
-    let by_hand = by_hand.replace('-', " ").replace('0', "O");
+    let by_hand = String::from_utf8_lossy(password(0)).to_lowercase().replace('-', " ").replace('0', "O");
     computer.write("typed", by_hand.as_bytes());
 
     let lines: Vec<_> = share.lines().collect();

@@ -52,8 +52,7 @@ pub fn cannot_run(reason: &str) -> ! {
 pub fn need(program: &str) -> PathBuf {
     let path = env::var_os("PATH").unwrap_or_default();
     // Debian's upsd in /usr/sbin needs a system-wide configuration.
-    let dirs = [PathBuf::from("/lib/nut")].into_iter();
-    let dirs = dirs.chain(env::split_paths(&path));
+    let dirs = [PathBuf::from("/lib/nut")].into_iter().chain(env::split_paths(&path));
     dirs.chain([PathBuf::from("/usr/sbin")])
         .map(|dir| dir.join(program))
         .find(|file| file.is_file())

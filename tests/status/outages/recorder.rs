@@ -226,8 +226,9 @@ impl Site {
             config = config.replace(&old, &format!("127.0.0.1:{signer} check port {ops}"));
         }
         // The test may run without root, and many clusters run at the same time.
-        let config = config.replace("    user haproxy\n    group haproxy\n", "");
-        let config = config.replace("inter 400ms fastinter 100ms downinter 100ms", "inter 1s");
+        let config = config
+            .replace("    user haproxy\n    group haproxy\n", "")
+            .replace("inter 400ms fastinter 100ms downinter 100ms", "inter 1s");
         let file = self.dir.path().join("haproxy.cfg");
         fs::write(&file, config).unwrap();
         let log = fs::File::create(self.dir.path().join("haproxy.log")).unwrap();

@@ -98,8 +98,7 @@ impl Bakery {
     /// Waits until the status of a node is as expected.
     pub(super) async fn status(&self, id: u64, fits: impl Fn(&Status) -> bool) -> Status {
         let look = || async {
-            let status = self.world.cluster.status(id).await;
-            let status = status.map_err(|error| error.to_string())?;
+            let status = self.world.cluster.status(id).await.map_err(|error| error.to_string())?;
             match fits(&status) {
                 true => Ok(status),
                 false => Err(format!("{status:#?}")),

@@ -136,8 +136,7 @@ async fn respond(State(chain): State<Chain>, request: Request) -> (StatusCode, S
     let (path, query) = (request.uri().path(), request.uri().query());
     let end = path.rsplit('/').next().unwrap();
     let (status, body) = chain.facts().answer(path, query.unwrap_or_default());
-    let headers = request.headers().iter();
-    let headers = headers.map(|(name, value)| name.as_str().len() + value.len() + 4);
+    let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 4);
     let line = format!("GET {} HTTP/1.1\r\n\r\n", request.uri());
     let bytes = line.len() + headers.sum::<usize>() + RESPONSE_HEAD + body.len();
     {
@@ -182,8 +181,11 @@ impl Facts {
             },
             (_, [.., level, "metadata"]) => {
                 let is_made = self.made.contains(&level.parse().unwrap());
-                let key = self.baker.filter(|_| is_made).map(|(_, key)| key.to_string());
-                let key = key.unwrap_or_else(|| "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned());
+                let key = self
+                    .baker
+                    .filter(|_| is_made)
+                    .map(|(_, key)| key.to_string())
+                    .unwrap_or_else(|| "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned());
                 json!({ "baker_consensus_key": key, "balance_updates": "0".repeat(3000) })
             }
             (_, [.., "operations", "0"]) => {

@@ -148,8 +148,7 @@ impl Sharing {
     /// Adds up the parts of the first holders. If all of these are valid, the sum is the signature of the whole key,
     /// so the caller must verify it. Returns `None` if there are too few, or one is no point of the group.
     pub fn combine(&self, parts: &BTreeMap<u64, Signature>) -> Option<Signature> {
-        let parts = parts.iter().filter(|(node, _)| self.holders.contains(node));
-        let parts = parts.take(self.threshold());
+        let parts = parts.iter().filter(|(node, _)| self.holders.contains(node)).take(self.threshold());
         let (mut points, mut weights) = (Vec::new(), Vec::new());
         for (holder, part) in parts.clone() {
             let all = parts.clone().map(|(holder, _)| *holder);

@@ -128,8 +128,8 @@ impl<'c> Durable<'c> {
     /// Returns how many of the voters have the entry on disk.
     fn disks_with<'h>(&self, entry: Entry, needed: Needed<'_>, history: &ParsedHistory<'h>) -> Stored<'h> {
         let voters = history.memberships.voters_at(entry.index);
-        let disks = voters.iter().filter_map(|voter| self.disks.get(voter));
-        let disks = disks.filter(|disk| disk.has(entry, needed, &self.known));
+        let disks =
+            voters.iter().filter_map(|voter| self.disks.get(voter)).filter(|disk| disk.has(entry, needed, &self.known));
         Stored { disks: disks.count(), voters }
     }
 }

@@ -102,8 +102,8 @@ impl Terms {
         let Some(electors) = history.memberships.electors(term) else {
             return;
         };
-        let votes = self.voters.get(&(term, node)).into_iter().flatten();
-        let votes = votes.filter(|voter| electors.contains(voter)).count();
+        let votes =
+            self.voters.get(&(term, node)).into_iter().flatten().filter(|voter| electors.contains(voter)).count();
         if !is_majority(votes, electors) {
             let text =
                 format!("node {node} leads term {term} with the votes of only {votes} of {} nodes", electors.len());

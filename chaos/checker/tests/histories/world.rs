@@ -242,8 +242,7 @@ impl World {
     }
 
     pub(crate) fn state(&mut self, node: u64, keep: impl Fn(&HighWatermark) -> bool) -> usize {
-        let watermarks = self.watermarks.get(&node).cloned().unwrap_or_default();
-        let watermarks = watermarks.into_values().filter(keep).collect();
+        let watermarks = self.watermarks.get(&node).cloned().unwrap_or_default().into_values().filter(keep).collect();
         self.say(Event::State { node, watermarks })
     }
 

@@ -138,8 +138,7 @@ fn the_example_in_the_readme_works() {
         return;
     }
     let manual = include_str!("../../README.md");
-    let block = manual.split("```sh\n").nth(1).unwrap();
-    let block = block.split("```").next().unwrap();
+    let block = manual.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let program = Path::new(env!("CARGO_BIN_EXE_lossyfs"));
     let path = std::env::var("PATH").unwrap();

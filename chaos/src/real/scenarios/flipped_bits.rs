@@ -190,8 +190,7 @@ impl Outcome {
     /// Waits until the node exits or reports its watermarks.
     async fn wait(cloned: &mut ClonedNode) -> Result<Self, ScenarioError> {
         let socket = cloned.data_dir().join("admin.sock");
-        let admin = AdminClient::new(&socket, PATIENCE);
-        let admin = admin.map_err(|error| ScenarioError::step(error.to_string()))?;
+        let admin = AdminClient::new(&socket, PATIENCE).map_err(|error| ScenarioError::step(error.to_string()))?;
         let deadline = Deadline::after(PATIENCE);
         loop {
             if let Some(status) = cloned.process_mut().ended()? {

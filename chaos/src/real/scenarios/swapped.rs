@@ -55,8 +55,7 @@ fn swap(context: &ScenarioContext, [one, other]: [u64; 2]) -> Result<(), Scenari
 async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.cluster(DiskKind::Plain).await?;
     let (third, pair) = choose_pair(context)?;
-    let before = addresses(context, third, pair).await;
-    let before = before.map_err(ScenarioError::step)?;
+    let before = addresses(context, third, pair).await.map_err(ScenarioError::step)?;
     let began_us = monotonic_us();
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
@@ -69,8 +68,9 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
             false => Err(format!("it reports {now:?}")),
         }
     };
-    let moved = wait_for("two nodes to swap their addresses", PATIENCE, look).await;
-    let moved = moved.map_err(|error| ScenarioError::no_effect(name, error))?;
+    let moved = wait_for("two nodes to swap their addresses", PATIENCE, look)
+        .await
+        .map_err(|error| ScenarioError::no_effect(name, error))?;
     tokio::time::sleep(SWAPPED).await;
     context.world_mut()?.kill(&pair)?;
     swap(context, pair)?;
@@ -137,8 +137,7 @@ async fn swap_between_writes(context: &ScenarioContext, pair: [u64; 2]) -> Resul
     let world = context.world()?;
     let running = world.running();
     let running = pair.into_iter().filter(|id| running.contains(id));
-    let machines = running.map(|id| world.machine(id));
-    let machines = machines.collect::<Result<Vec<_>, _>>()?;
+    let machines = running.map(|id| world.machine(id)).collect::<Result<Vec<_>, _>>()?;
     let attempt = || async {
         let mut is_writing = false;
         for machine in &machines {

@@ -319,9 +319,7 @@ pub async fn settle(world: &Arc<World>) -> Vec<Machine> {
         sleep(Duration::from_millis(50)).await;
     }
     let hosts = world.hosts().into_iter().map(|host| {
-        let nodes = nodes(&host);
-        let nodes = nodes.iter().map(|(id, node)| (*id, node.status));
-        let nodes = nodes.collect::<BTreeMap<_, _>>();
+        let nodes = nodes(&host).iter().map(|(id, node)| (*id, node.status)).collect::<BTreeMap<_, _>>();
         let running = host.running();
         let view = running.map(|running| running.cluster.view().borrow().clone());
         let view = view.map(|view| (view.leader, view.voters, view.unreachable));
@@ -394,8 +392,7 @@ fn voters(world: &World) -> Option<Vec<Machine>> {
 /// Installs a node that asks the members of the cluster to let it join.
 fn install(world: &World) -> Option<Arc<Host>> {
     let hosts = world.hosts();
-    let members = hosts.iter().filter(|host| host.is_member());
-    let members = members.map(member).collect();
+    let members = hosts.iter().filter(|host| host.is_member()).map(member).collect();
     match world.install(ClusterState::Joining(members)) {
         Ok(host) => Some(host),
         Err(error) => {

@@ -28,9 +28,6 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Parses pairs of an old node and a new node.
-///
-/// # Errors
-/// Returns an error if a pair is incomplete or invalid.
 pub(super) fn parse_pairs(args: &[String]) -> Result<(Vec<MemberSpec>, Vec<String>), ExitError> {
     let invalid = |what: String| ExitError::new(Exit::Config, what);
     let (mut join, mut leave) = (Vec::new(), Vec::new());

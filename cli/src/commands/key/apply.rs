@@ -70,8 +70,8 @@ async fn apply(config: &Path, node: AdminClient, mut wanted: Vec<DeclaredKey>, y
             output::line(&format!("done: {title}"));
         }
     }
-    let enabled = wanted.iter().filter(|declared| declared.enabled);
-    let enabled = enabled.map(|declared| declared.enrollment.public_key.hash());
+    let enabled =
+        wanted.iter().filter(|declared| declared.enabled).map(|declared| declared.enrollment.public_key.hash());
     check::print_missing(&node, &enabled.collect::<Vec<_>>()).await;
     Ok(())
 }

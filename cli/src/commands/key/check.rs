@@ -32,9 +32,6 @@ struct Row {
 }
 
 /// Prints which nodes can sign with each key.
-///
-/// # Errors
-/// Returns an error if a node cannot sign with a key, or the newest keys are not known.
 pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     let rows = with_node(file, async |node| {
         let keys = enabled_keys(&node).await?;
@@ -87,9 +84,6 @@ pub(in crate::commands) async fn print_missing(node: &AdminClient, keys: &[Publi
 }
 
 /// Returns the keys that may sign, after this node has applied everything that was committed.
-///
-/// # Errors
-/// Returns an error if no majority confirms the keys.
 pub(in crate::commands) async fn enabled_keys(node: &AdminClient) -> Result<Vec<PublicKeyHash>, ExitError> {
     let state = node.watermarks().await?;
     if !state.confirmed {
@@ -126,8 +120,7 @@ async fn rows(node: &AdminClient, keys: &[PublicKeyHash], delete_old: bool) -> R
     let statuses = statuses?;
     let shares = shares.into_iter().filter_map(|(id, node)| Some((id, node.ok()?)));
     let shares: BTreeMap<u64, NodeShares> = shares.collect();
-    let members = status.nodes.iter().filter(|node| node.status.stays());
-    let members = members.map(|node| node.id).collect();
+    let members = status.nodes.iter().filter(|node| node.status.stays()).map(|node| node.id).collect();
     let rows = keys.iter().map(|key| Row::new(*key, &statuses).with_shares(&shares, &members));
     Ok(rows.collect())
 }

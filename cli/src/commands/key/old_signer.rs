@@ -78,9 +78,6 @@ impl fmt::Display for OldSigner {
 }
 
 /// Checks that none of these signers has one of the keys, and none at the usual ports of this machine.
-///
-/// # Errors
-/// Returns an error if a signer has a key, or if a named one gives no clear answer.
 pub(in crate::commands) async fn check_off(
     named: &[OldSigner],
     keys: &[PublicKeyHash],
@@ -88,10 +85,8 @@ pub(in crate::commands) async fn check_off(
 ) -> Result<(), ExitError> {
     let usual = USUAL.iter().flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
-    let bound = tables.iter().flatten().flat_map(|table| table.lines());
-    let bound = bound.filter_map(usual_listener);
-    let usual = usual.chain(bound.map(|address| address.to_string()));
-    let usual = usual.filter_map(|address| address.parse().ok());
+    let bound = tables.iter().flatten().flat_map(|table| table.lines()).filter_map(usual_listener);
+    let usual = usual.chain(bound.map(|address| address.to_string())).filter_map(|address| address.parse().ok());
     let others: Vec<OldSigner> = usual.filter(|signer| !named.contains(signer)).collect();
     for signer in named.iter().chain(&others).filter(|_| !keys.is_empty()) {
         let what = match signer.find(keys, now).await {
@@ -210,13 +205,16 @@ impl OldSigner {
 /// Asks for a public key over HTTP.
 async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, String)> {
     // The answer can only refuse an enrollment, so any certificate will do.
-    let http = http_client::https_builder().danger_accept_invalid_certs(true);
-    let http = http.redirect(Policy::none()).timeout(PATIENCE).build().ok()?;
+    let http = http_client::https_builder()
+        .danger_accept_invalid_certs(true)
+        .redirect(Policy::none())
+        .timeout(PATIENCE)
+        .build()
+        .ok()?;
     let base = url.as_str().trim_end_matches('/');
     let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
     let status = answer.status();
-    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);
-    let body = body.collect().await.ok()?.to_bytes();
+    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX).collect().await.ok()?.to_bytes();
     Some((status, String::from_utf8_lossy(&body).into_owned()))
 }
 

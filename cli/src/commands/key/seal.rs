@@ -114,8 +114,7 @@ async fn prepare_sealing_key(dir: &Path, token: &mut Ceremony, label: &str) -> R
     if token.sealing_mechanism(label).await?.is_some() {
         return Ok(());
     }
-    let keys = sealed::list(dir)?.into_iter();
-    let keys = keys.filter_map(|path| Some((Sealed::read(&path).ok()?, path)));
+    let keys = sealed::list(dir)?.into_iter().filter_map(|path| Some((Sealed::read(&path).ok()?, path)));
     let shares = share_file::read_all(dir)?.into_iter();
     let shares = shares.filter_map(|(path, share)| match share.secret {
         Locked::Sealed(sealed) => Some((sealed, path)),

@@ -85,8 +85,7 @@ impl Import {
         };
         check_exists(dir)?;
         share_import::check(&config, dir, &share)?;
-        let secret = self.secret.decrypt_share(&share, Some(password))?;
-        let secret = secret.encrypt(password.read()?.as_bytes());
+        let secret = self.secret.decrypt_share(&share, Some(password))?.encrypt(password.read()?.as_bytes());
         let secret = Locked::Encrypted(secret.map_err(ExitError::io)?);
         share_import::store(&config, dir, (share, secret), self.secret.file(), self.json)
     }

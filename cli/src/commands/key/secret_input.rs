@@ -73,9 +73,6 @@ impl SecretInput {
     }
 
     /// Opens the files. Call this before the process becomes another user.
-    ///
-    /// # Errors
-    /// Returns an error if one cannot be opened.
     pub(super) fn open(&mut self) -> Result<(), ExitError> {
         let open = |path: &PathBuf| {
             let file = File::open(path);

@@ -36,9 +36,6 @@ const SHARE: &str = "this is the share of one node, not a whole key; it is only 
 const PIECES_MAX: usize = 8;
 
 /// Returns the secret key in a text. If it has several, `name` says which.
-///
-/// # Errors
-/// Returns an error if there is none, or several and no name.
 pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
     if ShareFile::is_in(text) {
         return Err(SHARE.to_owned());

@@ -92,8 +92,7 @@ pub(super) fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<()
 /// Returns the shares of a key in all keystores.
 fn stored(config: &Config, key: PublicKeyHash) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
     let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let all = dirs.filter(|dir| dir.is_dir()).map(share_file::read_all);
-    let mut all = all.collect::<Result<Vec<_>, _>>()?.concat();
+    let mut all = dirs.filter(|dir| dir.is_dir()).map(share_file::read_all).collect::<Result<Vec<_>, _>>()?.concat();
     all.retain(|(_, share)| share.key() == key);
     Ok(all)
 }

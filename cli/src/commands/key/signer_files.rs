@@ -28,9 +28,6 @@ pub(in crate::commands) struct SignerFile {
 
 impl SignerFile {
     /// Reads an exported file, or one that another signer wrote.
-    ///
-    /// # Errors
-    /// Returns an error if it cannot be read, or has no JSON.
     pub(in crate::commands) fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
         let unreadable = |error| format!("{name}: cannot be read: {}", input::with_advice(&error));
@@ -38,8 +35,7 @@ impl SignerFile {
         let text = input::file(path, EXPORT_BYTES_MAX)?;
         let json = input::json(&text).map_err(|what| format!("{name}: {what}"))?;
         // After reading, to notice a change meanwhile.
-        let changed = std::fs::metadata(path).and_then(|metadata| metadata.modified());
-        let changed = changed.map_err(unreadable)?;
+        let changed = std::fs::metadata(path).and_then(|metadata| metadata.modified()).map_err(unreadable)?;
         Ok(Self { text: json.to_owned(), changed, name })
     }
 
@@ -49,9 +45,6 @@ impl SignerFile {
     }
 
     /// Checks that its program, the old signer or the baker, no longer writes this file.
-    ///
-    /// # Errors
-    /// Returns an error if the file changed in the minute before `now`, or later.
     pub(in crate::commands) fn check_not_in_use(self, program: &str, now: SystemTime) -> Result<Self, String> {
         let name = &self.name;
         let changed = match now.duration_since(self.changed) {
@@ -77,9 +70,6 @@ pub(in crate::commands) fn now() -> SystemTime {
 }
 
 /// Reads octez-signer's files: a base directory, or one file.
-///
-/// # Errors
-/// Returns an error if there is none, or if one cannot be read or changed just now.
 pub(super) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, SignerFile)>, String> {
     let no_watermarks = |what: &str| format!("{}: {what}", path.display());
     if path.is_file() {
@@ -117,9 +107,6 @@ pub(super) fn of_octez(path: &Path, now: SystemTime) -> Result<Vec<(Kind, Signer
 }
 
 /// Reads octez-baker's files: the directory of its wallet, or one file.
-///
-/// # Errors
-/// Returns an error if there is none, or if one cannot be read or changed just now.
 pub(super) fn of_octez_baker(path: &Path, now: SystemTime) -> Result<Vec<(ChainId, SignerFile)>, String> {
     let paths = match path.is_file() {
         true => vec![path.to_owned()],
@@ -141,9 +128,6 @@ pub(super) fn of_octez_baker(path: &Path, now: SystemTime) -> Result<Vec<(ChainI
 }
 
 /// Reads the files of a table that was exported into a directory.
-///
-/// # Errors
-/// Returns an error if there is none, or if one cannot be read.
 pub(super) fn of_table(path: &Path) -> Result<Vec<SignerFile>, String> {
     // AWS puts a list of the files beside them.
     let data = path.join("data");
@@ -176,9 +160,6 @@ fn is_renamed(name: &str) -> bool {
 }
 
 /// Reads Signatory's files: a base directory, its `watermark_v2`, or one file.
-///
-/// # Errors
-/// Returns an error if there is none, or if one has an unknown name, cannot be read, or changed just now.
 pub(super) fn of_signatory(path: &Path, now: SystemTime) -> Result<Vec<(ChainId, SignerFile)>, String> {
     let no_watermarks = |path: &Path, what: &str| format!("{}: {what}", path.display());
     let has = |name: &str| path.join(name).is_dir();
@@ -197,8 +178,7 @@ pub(super) fn of_signatory(path: &Path, now: SystemTime) -> Result<Vec<(ChainId,
     let json = paths.into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "json"));
     let mut files = Vec::new();
     for path in json {
-        let chain = path.file_stem().and_then(|name| name.to_str());
-        let chain = chain.and_then(|name| name.parse::<ChainId>().ok());
+        let chain = path.file_stem().and_then(|name| name.to_str()).and_then(|name| name.parse::<ChainId>().ok());
         let chain =
             chain.ok_or_else(|| no_watermarks(&path, "is not named after a chain, like NetXdQprcVkpaWU.json"))?;
         files.push((chain, path));

@@ -41,9 +41,6 @@ pub(super) async fn warn_of_rivals(
 
 impl Silence {
     /// Asks the octez-node of `--head`, or that of the configuration.
-    ///
-    /// # Errors
-    /// Returns an error if `head` or the node does not answer.
     pub(super) async fn find(file: &Path, node: &AdminClient, head: Option<&OctezNode>) -> Result<Self, ExitError> {
         let ask = async |octez_node| {
             let answer = first_level(octez_node).await;
@@ -80,8 +77,7 @@ impl Silence {
         chains: &mut Chains,
     ) -> Result<String, ExitError> {
         let silent = self.first.clone().and_then(|first| {
-            let level = self.level(now, chains);
-            let level = level.ok_or("the key is not only for the chain of the octez-node")?;
+            let level = self.level(now, chains).ok_or("the key is not only for the chain of the octez-node")?;
             *level = first.max(*level);
             Ok(*level)
         });

@@ -85,8 +85,7 @@ impl Split {
         };
         let (sharing, secrets) = Sharing::split(&key, threshold, &holders).map_err(invalid)?;
         let public_key = key.public_key();
-        let proof = key.prove_possession(public_key.as_raw());
-        let proof = proof.ok_or_else(|| invalid(SharingError::Curve))?;
+        let proof = key.prove_possession(public_key.as_raw()).ok_or_else(|| invalid(SharingError::Curve))?;
         disk::create_dir(&self.out).map_err(ExitError::io)?;
         // First, because shares without it could not be made again.
         let whole = password.map(|password| write_whole(&self.out, &key, &password));

@@ -66,9 +66,6 @@ fn lock_tokens(config: &Config) -> Result<LoginLock, ExitError> {
 }
 
 /// Opens an HSM and runs `work` with it. It does not try a PIN that was rejected before.
-///
-/// # Errors
-/// Returns the error of the HSM or of `work`.
 pub(super) fn with_token<T>(
     config: &Config,
     source: &TokenSource,
@@ -100,9 +97,6 @@ pub(super) fn report(
 }
 
 /// Finds the name of a key in an HSM.
-///
-/// # Errors
-/// Returns an error if the HSM does not have the key.
 pub(super) async fn find(token: &Ceremony, key: &PublicKeyHash) -> Result<KeyName, ExitError> {
     let mut keys = token.keys().await?.into_iter();
     let found = keys.find(|found| {

@@ -40,8 +40,10 @@ fn the_backups_of_all_released_versions_are_read_r34() {
             let first_level = Level::new(1_000_000).unwrap();
             let chains = Chains::Any { first_level };
             let found = quorate::watermarks("b.json", &text, &[key], Some(&chains)).unwrap();
-            let own = found.iter().filter(|found| found.key == key.to_string());
-            let own = own.filter(|found| found.chain == CHAIN.to_string());
+            let own = found
+                .iter()
+                .filter(|found| found.key == key.to_string())
+                .filter(|found| found.chain == CHAIN.to_string());
             let levels: Vec<i64> = own.map(|found| found.level).collect();
             assert!(levels.iter().any(|level| *level >= 15), "{levels:?}");
         }

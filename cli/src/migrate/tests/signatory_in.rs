@@ -63,8 +63,7 @@ fn the_older_names_of_the_kinds_are_known() {
 
 #[test]
 fn a_kind_that_is_not_known_is_refused_and_not_passed_over() {
-    let said = gathered(TZ1, file(r#""attestation_with_zk": {"level": 9, "round": 1}"#));
-    let said = said.unwrap_err();
+    let said = gathered(TZ1, file(r#""attestation_with_zk": {"level": 9, "round": 1}"#)).unwrap_err();
     assert!(said.contains("attestation_with_zk"), "{said}");
 }
 

@@ -105,16 +105,14 @@ fn keys_json_has_no_marks_and_says_how_to_get_them() {
 #[test]
 fn r42_keys_json_of_another_key_is_refused() {
     let keys = format!(r#"{{"{TZ1_OTHER}": {{}}}}"#);
-    let said = content("keys.json", &keys_json("dynamodb", &keys), &[hash(TZ1)]);
-    let said = said.unwrap_err();
+    let said = content("keys.json", &keys_json("dynamodb", &keys), &[hash(TZ1)]).unwrap_err();
     assert!(said.contains("is not in this file"), "{said}");
 }
 
 #[test]
 fn a_ratchet_in_memory_has_left_no_marks_and_is_refused() {
     let keys = format!(r#"["{PUBLIC}"]"#);
-    let said = content("keys.json", &keys_json("mockery", &keys), &[hash(TZ1)]);
-    let said = said.unwrap_err();
+    let said = content("keys.json", &keys_json("mockery", &keys), &[hash(TZ1)]).unwrap_err();
     assert!(said.contains("--watermarks CHAIN=LEVEL"), "{said}");
 }
 
@@ -130,8 +128,7 @@ fn no_fault_of_keys_json_repeats_a_secret_key() {
         format!(r#"{{"Items": ["{SECRET}"]}}"#),
         format!("[\"{SECRET}\""),
     ] {
-        let said = content("keys.json", &text, &[hash(TZ1)]);
-        let said = said.unwrap_err();
+        let said = content("keys.json", &text, &[hash(TZ1)]).unwrap_err();
         assert!(!said.contains(&SECRET[..12]), "{said}");
         assert!(said.starts_with("keys.json: "), "{said}");
     }

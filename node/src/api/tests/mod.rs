@@ -53,8 +53,7 @@ async fn served(change: impl FnOnce(&mut SignerApi)) -> Served {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = watch::channel(false);
-    let certificate = config.tls.as_ref();
-    let certificate = certificate.map(|files| Arc::new(Certificate::open(files).unwrap()));
+    let certificate = config.tls.as_ref().map(|files| Arc::new(Certificate::open(files).unwrap()));
     let acceptor = certificate.map(|certificate| certificate.acceptor().unwrap());
     let server = tokio::spawn(serve(listener, acceptor, config.limits, service, stopped));
     Served { world, signer, address, stop, server }

@@ -120,13 +120,18 @@ impl Inner {
                     None => all.extend(self.peers.possible_addresses(*id, member)),
                 }
             }
-            let lost = side.lost_clusters().flat_map(|(_, lost)| lost.nodes.values());
-            let lost = lost.filter(|_| !mutant::active(Mutant::OldNodesNotStopped));
+            let lost = side
+                .lost_clusters()
+                .flat_map(|(_, lost)| lost.nodes.values())
+                .filter(|_| !mutant::active(Mutant::OldNodesNotStopped));
             let (stopped, missing): (Vec<_>, Vec<_>) = lost.partition(|node| node.stopped);
             all.extend(missing.iter().map(|node| node.member.address.clone()));
-            let removed = side.state.nodes.iter();
-            let removed = removed.filter(|(_, node)| node.status == NodeStatus::Removed);
-            let removed = removed.map(|(id, node)| self.data_dir.peer_records().present(*id, &node.member));
+            let removed = side
+                .state
+                .nodes
+                .iter()
+                .filter(|(_, node)| node.status == NodeStatus::Removed)
+                .map(|(id, node)| self.data_dir.peer_records().present(*id, &node.member));
             let stopped = stopped.iter().map(|node| node.member.clone());
             removed.chain(stopped).collect::<Vec<_>>()
         });

@@ -27,8 +27,7 @@ struct Message {
 impl Message {
     /// Returns what a card says about one cluster.
     fn about(cluster: [u8; 16], card: &Card) -> Self {
-        let levels = card.claims.iter();
-        let levels = levels.filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
+        let levels = card.claims.iter().filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
         let has_stopped = card.cluster == Some(cluster) && !card.stopped.is_empty();
         Self {
             cluster,

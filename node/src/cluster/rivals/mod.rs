@@ -142,8 +142,7 @@ impl Inner {
         let me = self.data_dir.fingerprint();
         let (cluster, members, trusted) = {
             let view = self.view.borrow();
-            let members = view.members.iter();
-            let members = members.map(|(id, member)| (view.peers.get(id), member.fingerprint));
+            let members = view.members.iter().map(|(id, member)| (view.peers.get(id), member.fingerprint));
             let trusted = members.clone().filter(|(peer, _)| {
                 peer.is_some_and(|peer| responds(peer, &self.times) && peer.running_boot().is_some())
             });
@@ -179,8 +178,7 @@ impl Inner {
                 self.rivals.news.notify_one();
             }
             if cards.len() > KEPT_MAX {
-                let least = cards.values().min_by_key(|kept| (kept.weight, kept.at));
-                let least = least.map(|kept| kept.met.sender);
+                let least = cards.values().min_by_key(|kept| (kept.weight, kept.at)).map(|kept| kept.met.sender);
                 cards.retain(|sender, _| Some(*sender) != least);
             }
         });
@@ -198,8 +196,9 @@ impl Inner {
         let mut cards: Vec<Arc<Met>> = {
             let view = self.view.borrow();
             let peers = view.peers.values().filter(|it| responds(it, &self.times));
-            let passed = peers.filter_map(|peer| peer.trusted_hello()?.more.get(&TAG));
-            let passed = passed.flat_map(|bytes| codec::decode::<Vec<Met>>(bytes).unwrap_or_default());
+            let passed = peers
+                .filter_map(|peer| peer.trusted_hello()?.more.get(&TAG))
+                .flat_map(|bytes| codec::decode::<Vec<Met>>(bytes).unwrap_or_default());
             passed.filter(|met| met.card.is_valid()).map(Arc::new).collect()
         };
         if cards.is_empty() && self.rivals.cards.lock().is_empty() {
@@ -250,9 +249,6 @@ impl Inner {
 
 impl Cluster {
     /// Waits until no other cluster keeps this leader from signing a message.
-    ///
-    /// # Errors
-    /// Returns an error if one still does after the time for an election, or if this cluster gives way.
     pub(crate) async fn wait_for_rivals(&self, key: PublicKeyHash, message: &ConsensusMessage) -> Result<(), Failed> {
         let (inner, chain, level) = (&self.0, message.chain(), message.level_round().level);
         let end = after(self.stretch(inner.times.leader_wait, 3));

@@ -123,8 +123,11 @@ fn simulated_nodes_survive_a_dead_leader_deterministically() {
     for _ in 0..3 {
         let (again, repeated) = run(1, &signer);
         assert_eq!(again, signed);
-        let differ = events.iter().zip(&repeated).position(|(one, other)| one != other);
-        let differ = differ.map(|at| (at, &events[at], &repeated[at]));
+        let differ = events
+            .iter()
+            .zip(&repeated)
+            .position(|(one, other)| one != other)
+            .map(|at| (at, &events[at], &repeated[at]));
         assert_eq!(differ, None);
         assert_eq!(events.len(), repeated.len());
     }

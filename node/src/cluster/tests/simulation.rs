@@ -134,8 +134,7 @@ impl World {
         sleep(DELAY).await;
         let port = lock(&self.ports).get(&to.address).cloned()?;
         let kind = request.kind;
-        let id = port.pins.node(&key);
-        let id = id.filter(|_| port.key == to.fingerprint && self.connected(from, port.node))?;
+        let id = port.pins.node(&key).filter(|_| port.key == to.fingerprint && self.connected(from, port.node))?;
         let handling = port.service.handle(Peer { id, key }, request);
         let response = tokio::select! {
             biased;

@@ -165,8 +165,7 @@ impl View {
             Some(peer) if self.me == Some(to) => peer.trusts_this_node(),
             Some(peer) => boot(to).is_some_and(|boot| peer.trusts(to, boot)),
         };
-        let voters = self.voters.iter().copied();
-        let voters = voters.filter(|id| *id == node || (trusts(*id, node) && trusts(node, *id)));
+        let voters = self.voters.iter().copied().filter(|id| *id == node || (trusts(*id, node) && trusts(node, *id)));
         voters.collect()
     }
 
@@ -188,8 +187,7 @@ impl View {
 
     /// Returns the capabilities of the other voters whose last hello is younger than `timeout`.
     pub(super) fn alive(&self, timeout: Duration) -> BTreeMap<u64, Capabilities> {
-        let peers = self.peers.iter().filter(|(id, _)| self.voters.contains(id));
-        let peers = peers.filter(|(_, peer)| !peer.has_ended());
+        let peers = self.peers.iter().filter(|(id, _)| self.voters.contains(id)).filter(|(_, peer)| !peer.has_ended());
         let alive = peers.filter(|(_, peer)| {
             let limit = stretch(timeout, 1, peer.distance());
             peer.age().is_some_and(|age| age < limit)

@@ -51,9 +51,6 @@ impl std::fmt::Debug for Keyring {
 impl Keyring {
     /// Opens all key files, each of which takes some tens of milliseconds. Checks the configuration
     /// of the other keystores.
-    ///
-    /// # Errors
-    /// Returns all errors of all keystores.
     pub fn load(config: &[KeystoreConfig]) -> Result<Self, ExitError> {
         let (keyring, opened) = Self::open(config);
         opened.map(|()| keyring)
@@ -73,8 +70,7 @@ impl Keyring {
 
     /// Creates a keyring with these signers only.
     pub fn of(signers: impl IntoIterator<Item = Arc<dyn Signer>>) -> Self {
-        let signers = signers.into_iter();
-        let signers = signers.map(|key| (key.public_key().hash(), key));
+        let signers = signers.into_iter().map(|key| (key.public_key().hash(), key));
         Self { files: RwLock::new(signers.collect()), ..Self::default() }
     }
 
@@ -168,9 +164,6 @@ impl Keyring {
     ///
     /// **Invariant:** this is the only way to a signer, so a keystore that makes different
     /// signatures never signs with a key that is set to `deterministic` ones.
-    ///
-    /// # Errors
-    /// Returns an error if this node cannot sign with the key now, or not in this mode.
     pub fn signer(&self, key: &PublicKeyHash, mode: SignatureMode) -> Result<Arc<dyn Signer>, SignError> {
         let signer = self.find(key)?;
         match mode {
@@ -206,8 +199,7 @@ impl Keyring {
         let files = self.files.read();
         let files = files.values().map(|signer| signer.public_key().clone());
         let shares = self.shares.read();
-        let shared = shares.values().flatten();
-        let shared = shared.map(|share| share.sharing().public_key().clone());
+        let shared = shares.values().flatten().map(|share| share.sharing().public_key().clone());
         let others = self.stores().iter().flat_map(|store| store.public_keys());
         let keys = files.chain(shared).chain(others).map(|key| (key.hash(), key));
         let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();

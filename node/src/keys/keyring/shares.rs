@@ -49,9 +49,6 @@ impl Keyring {
     }
 
     /// Returns this node's own shares of a key, the newest last.
-    ///
-    /// # Errors
-    /// Returns an error if it may use none.
     pub fn shares(&self, key: &PublicKeyHash) -> Result<Vec<Arc<Share>>, SignError> {
         let mut shares = self.all_shares(key);
         let newest = shares.last().map(|share| share.holder());

@@ -14,8 +14,7 @@ const HEIGHT: u32 = 100;
 pub(super) fn section(recent: &Recent) -> Markup {
     let minutes: Vec<&Minute> = recent.minutes.iter().collect();
     let signed: u64 = minutes.iter().map(|minute| u64::from(minute.signed)).sum();
-    let slowest = minutes.iter().map(|minute| minute.slowest).max();
-    let slowest = slowest.unwrap_or_default();
+    let slowest = minutes.iter().map(|minute| minute.slowest).max().unwrap_or_default();
     let first = MINUTES.saturating_sub(minutes.len());
     html! {
         section {
@@ -47,8 +46,7 @@ fn average(minute: &Minute) -> Duration {
 }
 
 fn bar(index: usize, time: Duration, highest: Duration, class: &str) -> Markup {
-    let height = time.saturating_mul(HEIGHT).as_micros();
-    let height = height.checked_div(highest.as_micros()).unwrap_or_default();
+    let height = time.saturating_mul(HEIGHT).as_micros().checked_div(highest.as_micros()).unwrap_or_default();
     let height = u32::try_from(height).unwrap_or(HEIGHT).min(HEIGHT);
     html! {
         rect class=(class) x=(index.saturating_mul(WIDTH)) y=(HEIGHT.saturating_sub(height))

@@ -15,9 +15,6 @@ pub struct Code([[u8; 4]; 4]);
 
 impl Code {
     /// Creates a new code.
-    ///
-    /// # Errors
-    /// Returns an error if the system has no random numbers.
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut parts = [[0; 4]; 4];
         getrandom::fill(parts.as_flattened_mut())?;

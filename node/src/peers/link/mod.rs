@@ -55,9 +55,6 @@ pub struct Clients {
 
 impl Clients {
     /// Sends a request to a node, trusted or not, at exactly this address.
-    ///
-    /// # Errors
-    /// Returns an error if there is no response.
     pub async fn call(
         &self,
         to: u64,
@@ -84,9 +81,6 @@ impl Clients {
     }
 
     /// Sends a request to a trusted peer. Accepts the response only from a trusted boot.
-    ///
-    /// # Errors
-    /// Returns an error if there is no such response.
     pub async fn call_trusted(
         &self,
         to: u64,

@@ -252,8 +252,10 @@ impl PeerTable {
     /// Returns where this node reaches its peers.
     pub fn addresses(&self) -> BTreeMap<u64, String> {
         let peers = self.0.peers.lock();
-        let known = peers.iter().filter(|(_, state)| state.call_error.is_none());
-        let known = known.filter_map(|(id, state)| Some((*id, state.address.clone()?)));
+        let known = peers
+            .iter()
+            .filter(|(_, state)| state.call_error.is_none())
+            .filter_map(|(id, state)| Some((*id, state.address.clone()?)));
         known.collect()
     }
 
@@ -263,8 +265,8 @@ impl PeerTable {
     pub fn possible_addresses(&self, peer: u64, member: &Member) -> Vec<String> {
         let mut possible = Vec::from_iter(self.address(peer));
         let peers = self.0.peers.lock();
-        let others = peers.values().filter_map(PeerState::trusted_hello);
-        let others = others.filter_map(|hello| hello.peer_addresses.get(&peer));
+        let others =
+            peers.values().filter_map(PeerState::trusted_hello).filter_map(|hello| hello.peer_addresses.get(&peer));
         let reported = self.0.records.address(peer);
         let others = [&member.address].into_iter().chain(others);
         for address in reported.iter().chain(others) {

@@ -205,8 +205,7 @@ async fn raw_request(tls: &mut TlsStream<TcpStream>, format: u16) -> String {
 async fn ask(client: &PeerClient, kind: RequestKind) -> Result<String, String> {
     let (boot, body) = (BOOT, vec![]);
     let message = PeerMessage { boot, body };
-    let answer = client.call(PeerRequest { kind, message }, TIME).await;
-    let answer = answer.map_err(|error| error.to_string())?;
+    let answer = client.call(PeerRequest { kind, message }, TIME).await.map_err(|error| error.to_string())?;
     Ok(String::from_utf8(answer.body).unwrap())
 }
 

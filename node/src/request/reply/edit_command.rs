@@ -51,8 +51,7 @@ impl EditCommand<'_> {
 
     /// Adds an authorized key, which the operator must fill in.
     pub(super) fn authorized_key(&self) -> String {
-        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.authorized_keys);
-        let allowed = allowed.into_iter().flatten();
+        let allowed = self.enrolled.map(|enrolled| &enrolled.policy.authorized_keys).into_iter().flatten();
         let allowed: String = allowed.map(|key| format!("--authorized-key {key} ")).collect();
         self.with(&format!("{allowed}--authorized-key PUBLIC_KEY"))
     }
@@ -109,8 +108,7 @@ mod tests {
     #[test]
     fn the_command_for_a_refusal_keeps_what_is_allowed() {
         let (chain, other) = (ChainId(*b"main"), ChainId(*b"test"));
-        let client = SecretKey::generate(Curve::P256).unwrap();
-        let client = client.public_key().clone();
+        let client = SecretKey::generate(Curve::P256).unwrap().public_key().clone();
         let enrolled = enrolled_key(&client);
         let no_ballots =
             EnrolledKey { policy: Policy { ballots: BTreeSet::new(), ..enrolled.clone().policy }, ..enrolled.clone() };

@@ -60,9 +60,6 @@ struct End {
 
 impl AuditFile {
     /// Opens the file for appending. A new file can be read by this user only.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be written.
     pub fn open(path: &Path) -> Result<Self, ExitError> {
         Ok(Self {
             path: path.to_owned(),
@@ -73,24 +70,17 @@ impl AuditFile {
 
     /// Checks that [`Self::open`] would succeed. Creates no file, because the configuration may be checked
     /// by another user than that of the node.
-    ///
-    /// # Errors
-    /// Returns an error if the file cannot be written.
     pub fn check(path: &Path) -> Result<(), ExitError> {
         let writable = if path.exists() {
             OpenOptions::new().append(true).open(path).map(drop)
         } else {
-            let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-            let dir = dir.unwrap_or_else(|| Path::new("."));
+            let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
             access(dir, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from)
         };
         writable.map_err(|error| cannot_write(path, &error))
     }
 
     /// Opens the file again after it was moved. If that fails, the old file stays in use.
-    ///
-    /// # Errors
-    /// Returns an error if the new file cannot be written.
     pub fn reopen(&self) -> Result<(), ExitError> {
         let file = append_to(&self.path)?;
         let mut end = self.end.lock();

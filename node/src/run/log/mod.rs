@@ -43,9 +43,6 @@ fn with_quiet_openraft(level: Targets) -> Targets {
 }
 
 /// Sets up logging for this process. Dropping the result writes the lines in the queue.
-///
-/// # Errors
-/// Returns an error if this process already has a log, or cannot start a thread.
 pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
     let writer = Writer::start(std::io::stderr())?;
     let lines = fmt::layer().with_writer(writer.queue()).with_ansi(false);

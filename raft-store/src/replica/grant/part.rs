@@ -48,9 +48,6 @@ static_assertions::assert_not_impl_any!(BakerRequest: Clone, Default, serde::Ser
 
 impl Replica {
     /// Checks that one of `bakers` has signed the request for exactly this key and these bytes.
-    ///
-    /// # Errors
-    /// Returns a refusal if none has, or the bytes are no message.
     pub fn check_baker(
         &self,
         bakers: &[PublicKey],
@@ -81,9 +78,6 @@ impl Replica {
     }
 
     /// Allows a part, if the message is a consensus message and the last one that this node's own state has granted.
-    ///
-    /// # Errors
-    /// Returns the refusal otherwise.
     pub fn grant_part(&self, request: BakerRequest, asked_by: u64) -> Result<PartGrant, Refusal> {
         // First, so that an operator who disables the key waits for this part.
         let ticket = self.ticket();
@@ -103,9 +97,6 @@ impl Replica {
     }
 
     /// Checks that the message of a grant is still the last one that this node's state has granted.
-    ///
-    /// # Errors
-    /// Returns the refusal otherwise.
     pub fn check_granted(&self, grant: &Grant) -> Result<(), Refusal> {
         rules::check_granted(&self.state(), &Advance::new(&grant.key, &grant.consensus))
     }
@@ -125,9 +116,6 @@ impl PartGrant {
 
 impl Grant {
     /// Adds up the parts of a signature, and attaches the sum if it verifies with the enrolled key.
-    ///
-    /// # Errors
-    /// Returns the grant if it does not, because other parts may still come.
     pub fn combine(self, sharing: &Sharing, parts: &BTreeMap<u64, Signature>) -> Result<Signed, Box<Self>> {
         let sum = sharing.combine(parts);
         let Some(signature) = sum.filter(|sum| self.key.verify(self.message(), sum).is_ok()) else {

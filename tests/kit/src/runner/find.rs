@@ -78,8 +78,10 @@ fn of_chaos(chaos: &Path, results: &Path) -> Result<Vec<Test>> {
         let words = ["operator", "--steps", steps];
         Test::new(format!("chaos-operator::{name}"), chaos, words)
     }));
-    let report = ["-c", r#"exec "$0" report "$1"/*.json"#].map(OsStr::new);
-    let report = report.into_iter().chain([chaos, results].map(Path::as_os_str));
+    let report = ["-c", r#"exec "$0" report "$1"/*.json"#]
+        .map(OsStr::new)
+        .into_iter()
+        .chain([chaos, results].map(Path::as_os_str));
     tests.push(Test::new(plan::REPORT, "sh", report));
     Ok(tests)
 }

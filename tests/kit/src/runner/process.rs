@@ -172,8 +172,7 @@ fn processor_time_of_children() -> Duration {
 pub(crate) fn interrupted() -> io::Result<impl Future<Output = ()>> {
     let status = fs::read_to_string("/proc/self/status")?;
     let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
-    let ignored = u64::from_str_radix(ignored.unwrap_or_default().trim(), 16);
-    let ignored = ignored.map_err(io::Error::other)?;
+    let ignored = u64::from_str_radix(ignored.unwrap_or_default().trim(), 16).map_err(io::Error::other)?;
     let mut signals = Vec::new();
     for kind in [Signal::HUP, Signal::INT, Signal::TERM].map(Signal::as_raw) {
         if ignored & (1 << (kind - 1)) == 0 {

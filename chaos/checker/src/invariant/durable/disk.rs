@@ -47,8 +47,7 @@ impl Disk<'_> {
         if is_covered {
             return known.get(&entry).is_some_and(|watermark| needed.is_done_by(*watermark));
         }
-        let here = self.log.get(&entry.index);
-        let here = here.filter(|(term, _)| *term == entry.term);
+        let here = self.log.get(&entry.index).filter(|(term, _)| *term == entry.term);
         match (here, self.taken.get(&entry)) {
             (Some((_, watermark)), _) | (None, Some(watermark)) => needed.is_done_by(*watermark),
             (None, None) => false,

@@ -97,8 +97,7 @@ impl Side<'_> {
         }
         let news = all.into_iter().filter(|(id, node)| lost.nodes.get(id) != Some(node));
         let nodes: BTreeMap<_, _> = news.collect();
-        let levels = card.claims.iter();
-        let levels = levels.filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
+        let levels = card.claims.iter().filter_map(|claim| Some((claim.key, claim.chain?, claim.highest?)));
         let signed: Vec<_> = levels.filter(|level| self.is_open(*level)).collect();
         (!nodes.is_empty() || !signed.is_empty()).then(|| {
             let orders = Orders::new();
@@ -162,8 +161,7 @@ impl Side<'_> {
     /// Returns the chains for which a claim counts.
     pub(super) fn chains_of(&self, card: &Card, claim: &Claim) -> impl Iterator<Item = Option<ChainId>> {
         let key = self.state.keys.get(&claim.key).filter(|_| claim.chain.is_none());
-        let ours = key.into_iter().flat_map(chains);
-        let ours = ours.filter(move |chain| card.claim(claim.key, *chain) == Some(claim));
+        let ours = key.into_iter().flat_map(chains).filter(move |chain| card.claim(claim.key, *chain) == Some(claim));
         ours.chain([claim.chain])
     }
 

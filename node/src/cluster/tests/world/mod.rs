@@ -58,8 +58,7 @@ pub(super) struct World {
 impl Drop for World {
     fn drop(&mut self) {
         let others = std::mem::take(&mut *self.others.lock().unwrap());
-        let nodes = std::mem::take(&mut self.nodes);
-        let nodes = nodes.into_iter().map(|(id, node)| (node, self.directory(id)));
+        let nodes = std::mem::take(&mut self.nodes).into_iter().map(|(id, node)| (node, self.directory(id)));
         let all: Vec<_> = nodes.chain(others).collect();
         let end = async {
             for (node, directory) in all {
