@@ -42,6 +42,14 @@ groups:
           summary: The baker of {{ $labels.key }} was denounced for signing twice
           description: Each further double signature costs more of your stake. Find the other signer now, and switch it off.
 
+      - alert: QuorateDeactivated
+        # Needs `octez_node` in node.toml.
+        expr: max by (job) (quorate_problem{code="deactivated"}) == 1
+        labels: { severity: page }
+        annotations:
+          summary: The chain has deactivated your baker
+          description: It gets no rights until you register it again. `quorate cluster status` has the command.
+
       - alert: QuorateSignsNothing
         # The first part notices a busy baker within a minute, the second one a baker that rarely has rights. They leave out
         # what is expected, which is refusals until the first level of a new key, and what has its own alert.
@@ -130,6 +138,14 @@ groups:
         annotations:
           summary: Quorate gets messages that it cannot read
           description: If a new protocol has just been activated, install the newest version of Quorate. See docs/protocols.md.
+
+      - alert: QuorateNewProtocol
+        # Needs `octez_node` in node.toml.
+        expr: max by (job) (quorate_problem{code="new_protocol"}) == 1
+        labels: { severity: ticket }
+        annotations:
+          summary: The chain is adopting a protocol that this version of Quorate does not know
+          description: Install a new version before it starts. `quorate cluster status` says when that is.
 
       - alert: QuoratePeerNotTrusted
         expr: max by (job, peer) (quorate_raft_peer_untrusted) == 1

@@ -239,7 +239,7 @@ async fn prepare(cluster: &Cluster, args: &Args) -> Result<(), Error> {
     let key = cluster.keys().first().ok_or("there is no key")?;
     let entries = || async {
         let status = cluster.status(leader).await?;
-        let own = status.nodes.into_iter().find(|node| node.id == leader);
+        let own = status.facts.nodes.into_iter().find(|node| node.id == leader);
         Ok::<_, Error>(own.and_then(|own| own.applied).unwrap_or_default())
     };
     while entries().await? < args.entries {

@@ -48,11 +48,6 @@ pub struct ExitError {
 }
 
 impl ExitError {
-    /// Returns what is wrong, without the advice, which may be about the options of another command.
-    pub fn problem(&self) -> String {
-        self.what.split(';').next().unwrap_or_default().to_owned()
-    }
-
     /// Creates an error with this exit code.
     pub fn new(exit: Exit, what: impl Display) -> Self {
         let what = what.to_string();

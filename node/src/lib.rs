@@ -1,4 +1,6 @@
 //! A Quorate node: the sign path from the socket to the reply, and everything it stands on.
+//!
+//! **Invariant:** imports point one way. `tests/imports.rs` has the order.
 
 pub mod admin;
 pub mod admission;
@@ -6,6 +8,7 @@ pub mod api;
 pub mod cluster;
 pub mod config;
 pub mod exit;
+mod facts;
 pub mod http;
 pub mod http_client;
 pub mod input;
@@ -14,7 +17,6 @@ pub mod metrics;
 pub mod octez_node;
 pub mod ops;
 pub mod peers;
-pub mod problems;
 pub mod request;
 pub mod run;
 pub mod sign;

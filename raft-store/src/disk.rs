@@ -24,7 +24,7 @@ pub const EXIT_IO: u8 = 74;
 pub fn exit_on_io_error(what: &str, path: &Path, error: &dyn std::error::Error) -> ! {
     let path = path.display();
     // Not through `tracing`, which may write after this process has ended.
-    writeln!(io::stderr(), "{what} failed at {path}: {error}; stopping with exit code {EXIT_IO}").ok();
+    writeln!(io::stderr(), "quorate: {what} failed at {path}: {error}; stopping with exit code {EXIT_IO}").ok();
     std::process::exit(EXIT_IO.into())
 }
 

@@ -65,3 +65,37 @@ impl<'de> Deserialize<'de> for Fingerprint {
         }
     }
 }
+
+/// The power supply of the machine, as far as it is known.
+// The aliases are the names in the JSON of a node of 4fcf674 that still runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Power {
+    /// Not known.
+    #[default]
+    #[serde(alias = "Unknown")]
+    Unknown,
+    /// Mains power.
+    #[serde(alias = "Mains")]
+    Mains,
+    /// A battery. A leader transfers leadership.
+    #[serde(alias = "Battery")]
+    Battery,
+    /// A battery that is almost empty. This has the same effect.
+    #[serde(alias = "LowBattery")]
+    LowBattery,
+}
+
+/// The state of the disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskHealth {
+    /// No problem.
+    #[default]
+    Healthy,
+    /// Fsyncs take longer than the configured times allow.
+    Slow,
+    /// There is too little space left to sign.
+    Full,
+    /// There will soon be too little space left.
+    AlmostFull,
+}

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use cli::dev::config::Plan;
 use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
-use node::admin::Status;
 use node::cluster::card_at;
 use node::peers::tls_transport::call_as_nobody;
 use node::peers::transport::RequestKind;
 use raft_store::codec;
 use rules::member::Fingerprint;
+use status::Status;
 use tezos::Curve;
 use tokio::time::sleep;
 

@@ -45,7 +45,7 @@ async fn the_data_of_every_released_version_signs_on_r34() {
             let mut applied = BTreeSet::new();
             for id in 1..=3 {
                 let status = world.cluster.status(id).await;
-                let nodes = status.map_err(|error| error.to_string())?.nodes;
+                let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
                 applied.extend(nodes.iter().map(|node| node.applied));
             }
             match applied.len() {

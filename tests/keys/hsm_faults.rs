@@ -203,7 +203,7 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
     }
     wait_for("the loss of all tokens", PATIENCE, || async {
         let status = world.cluster.status(1).await;
-        let nodes = status.map_err(|fault| fault.to_string())?.nodes;
+        let nodes = status.map_err(|fault| fault.to_string())?.facts.nodes;
         let able = nodes.iter().filter(|node| node.can_sign.get(&key.hash()) == Some(&true));
         match able.count() {
             0 => Ok(()),

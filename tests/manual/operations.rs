@@ -58,7 +58,7 @@ async fn the_commands_of_the_operations_page_work() {
     let mut page = Page { blocks: blocks.collect(), variables: BTreeMap::new() };
     page.set("YES", "--yes");
     page.set("NODE_TOML", world.node(1).config().display().to_string());
-    page.set("MEMBER", world.cluster.status(1).await.unwrap().member);
+    page.set("MEMBER", world.cluster.status(1).await.unwrap().facts.member);
     page.set("BACKUPS", world.dir().join("backups").display().to_string());
     let status = page.run("cluster status").await;
     assert!(status.ends_with("1 of 3 nodes may fail now\n"), "{status}");

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
-use node::admin::NodeReport;
+use status::NodeReport;
 use tezos::{Curve, Kind, LevelRound, PublicKey};
 
 use crate::support::world::{Outcome, PATIENCE, World, attestation};
@@ -217,7 +217,7 @@ async fn peers_reject_a_restored_data_directory() {
 async fn seen(world: &World, by: u64, of: u64, so: impl Fn(&NodeReport) -> bool) {
     let look = || async {
         let status = world.cluster.status(by).await.map_err(|fault| fault.to_string())?;
-        let report = status.nodes.into_iter().find(|node| node.id == of).unwrap();
+        let report = status.facts.nodes.into_iter().find(|node| node.id == of).unwrap();
         if so(&report) { Ok(()) } else { Err(format!("node {by} sees {report:?}")) }
     };
     wait_for("a node to be seen so", PATIENCE, look).await.unwrap();

@@ -17,6 +17,19 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateConflict",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateOldNodes",alertstate="firing",job="quorate",severity="page"}', value: 1 }
 
+  - name: the baker is deactivated, and a new protocol is coming
+    interval: 15s
+    input_series:
+      - { series: 'quorate_problem{job="quorate",instance="n1",code="deactivated"}', values: "0x3 1x8" }
+      - { series: 'quorate_problem{job="quorate",instance="n1",code="new_protocol"}', values: "0x3 1x8" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 30s, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateDeactivated",alertstate="firing",job="quorate",severity="page"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateNewProtocol",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
+
   - name: a stranger claims the key every five minutes
     interval: 15s
     input_series:

@@ -3,7 +3,6 @@
 use std::fs;
 
 use cli::dev::deadline::wait_for;
-use node::admin::Status;
 use tezos::{Curve, PublicKey};
 
 use crate::support::new_node::NewNode;
@@ -156,7 +155,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
 async fn a_replacement_ends_with_what_is_still_to_do() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     world.kill(3);
-    let Status { member, .. } = world.cluster.status(1).await.unwrap();
+    let member = world.cluster.status(1).await.unwrap().facts.member;
     let no_keys = world.dir().join("no-keys");
     fs::create_dir(&no_keys).unwrap();
     let new = NewNode::start(4, world.dir(), &no_keys, &[member]).await;

@@ -3,6 +3,7 @@
 mod bakery;
 mod chain;
 mod runs;
+mod situations;
 mod today;
 
 use std::fs;
@@ -11,7 +12,7 @@ use std::path::Path;
 use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
-use node::admin::Status;
+use status::Status;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use self::bakery::{Bakery, LOOK, preattestation, watching};
@@ -216,7 +217,7 @@ async fn a_cluster_says_that_it_would_not_see_another_signer_r24() {
         let bake = || async {
             bakery.bake(level.replace(level.get() + 1), &[Kind::Preattestation]).await;
             tokio::time::sleep(std::time::Duration::from_millis(90)).await; // the time of a level
-            let reason = bakery.status(1, |_| true).await.not_watched;
+            let reason = bakery.status(1, |_| true).await.facts.not_watched;
             let says_so = reason.as_ref().is_some_and(|it| it.contains("with a mempool"));
             (says_so == is_blind).then_some(()).ok_or_else(|| format!("{reason:?}"))
         };

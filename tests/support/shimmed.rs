@@ -69,7 +69,7 @@ impl Shimmed {
         for asked in 1..=3 {
             let heard = wait_for("what each node can sign", PATIENCE, || async {
                 let status = cluster.status(asked).await;
-                let nodes = status.map_err(|fault| fault.to_string())?.nodes;
+                let nodes = status.map_err(|fault| fault.to_string())?.facts.nodes;
                 let able = nodes.iter().filter(|node| {
                     let mut hashes = cluster.keys().iter().map(PublicKey::hash);
                     hashes.all(|hash| node.can_sign.get(&hash) == Some(&true))

@@ -190,7 +190,7 @@ impl World {
     pub(crate) async fn can_sign(&self, id: u64, keys: &[PublicKey]) {
         let look = || async {
             let status = self.cluster.status(id).await;
-            let nodes = status.map_err(|error| error.to_string())?.nodes;
+            let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
             let own = nodes.iter().find(|node| node.id == id).unwrap();
             let able = |key: &PublicKey| own.can_sign.get(&key.hash()) == Some(&true);
             match keys.iter().all(able) {

@@ -8,8 +8,9 @@ use checker::history::{Event, Line};
 use cli::dev::deadline::{Deadline, wait_for};
 use cli::dev::ports::Ports;
 use cli::local::AdminClient;
-use node::admin::{KeyReport, Status};
+use node::admin::KeyReport;
 use raft_store::disk;
+use status::Status;
 
 use super::audit;
 use super::config::{self, Settings};
@@ -137,7 +138,7 @@ impl World {
     pub(crate) async fn lines(&mut self) -> Result<Vec<String>, ScenarioError> {
         let mut lines = Vec::new();
         for id in NODES {
-            lines.push(self.first_status(id).await?.member);
+            lines.push(self.first_status(id).await?.facts.member);
         }
         Ok(lines)
     }

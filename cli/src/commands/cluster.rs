@@ -119,7 +119,7 @@ fn set_address(file: &Path, node: &str, address: String) -> Result<(), ExitError
         return Err(ExitError::new(Exit::Config, what));
     }
     with_node(file, async |own| {
-        let node = own.status().await?.find(node)?;
+        let node = own.status().await?.find(node).map_err(|what| ExitError::new(Exit::Config, what))?;
         let request = AddressRequest { node, address };
         own.set_address(&request).await?;
         let AddressRequest { node, address } = request;

@@ -3,6 +3,7 @@
 //! They run the other commands of this program for each step, so all their checks apply. They store no progress: each
 //! run looks at what is there, and continues with what is missing.
 
+mod alerts;
 mod baker;
 mod changes;
 pub(super) mod invite;

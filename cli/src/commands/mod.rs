@@ -32,7 +32,7 @@ use node::{input, keys, run};
 
 use self::guided::{invite, join, setup};
 use crate::dev;
-use crate::local::machine::Machine;
+use crate::local::machine::{EXIT_CODE, Machine};
 use crate::local::{output, user};
 
 /// Remote signer for Tezos bakers that runs on three nodes
@@ -159,7 +159,7 @@ fn node(file: &Path) -> Result<(), ExitError> {
     if let Ok(config) = Config::load(file) {
         user::become_owner(&config).map_err(|error| ExitError::io(error.what))?;
     }
-    run::node(file)
+    run::node(file).map_err(|error| ExitError::new(error.exit, format!("{error}\n{EXIT_CODE}{}", error.exit.code())))
 }
 
 fn key(file: &Path, mut command: key::Command) -> Result<(), ExitError> {
@@ -186,7 +186,7 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
     user::become_owner(&config).ok();
     if let Some(tls) = &config.signer.tls {
         let (_, ending) = Certificate::open(tls)?.ending();
-        ending.iter().for_each(|text| output::note(text));
+        ending.iter().for_each(|fault| output::note(&fault.to_string()));
     }
     let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
     let mut shares = dirs.flat_map(share_file::read_all).flatten();

@@ -197,7 +197,7 @@ fn the_earlier_names_of_values_are_read_r34() {
         assert!(reads(&format!("quorate key enrol {key} {option}")), "{option}");
     }
     for name in ["Unknown", "Mains", "Battery", "LowBattery"] {
-        let power = serde_json::from_value::<raft_store::hello::Power>(name.into());
+        let power = serde_json::from_value::<rules::member::Power>(name.into());
         assert_eq!(format!("{:?}", power.unwrap()), name);
     }
 }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use client::{Client, Options};
 use futures_util::future::try_join_all;
-use node::admin::{KeyReport, Status};
+use node::admin::KeyReport;
 use node::exit::ExitError;
 use node::http_client;
+use status::Status;
 use tezos::PublicKey;
 use tokio::time::sleep;
 
@@ -42,7 +43,7 @@ impl Cluster {
         self.nodes.iter_mut().try_for_each(NodeProcess::start)?;
         let mut command = vec!["cluster".to_owned(), "bootstrap".to_owned()];
         for id in 1..=3 {
-            command.push(self.first_status(id).await?.member);
+            command.push(self.first_status(id).await?.facts.member);
         }
         let command: Vec<&str> = command.iter().map(String::as_str).collect();
         try_join_all(self.nodes.iter().map(|node| node.run(&command))).await?;

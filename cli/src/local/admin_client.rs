@@ -16,11 +16,12 @@ use tezos::{PublicKeyHash, Signature};
 
 use node::admin::NodeKeyStatus;
 use node::admin::WatermarkExport;
-use node::admin::{AddressRequest, BootstrapResponse, ErrorBody, KeyReports, ReloadResponse, Status};
+use node::admin::{AddressRequest, BootstrapResponse, ErrorBody, KeyReports, ReloadResponse};
 use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use node::exit::ExitError;
 use node::http_client;
 use node::peers::invitation::Invitation;
+use status::Status;
 
 /// A client of the running node on this machine. Each request returns an error if the node is
 /// unreachable, refuses, or fails.

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use node::admin::Status;
 use node::config::{CONFIG, Config};
 use node::exit::{Exit, ExitError};
 use node::run::harden;
@@ -17,6 +16,7 @@ use raft_store::disk;
 use rules::member::Member;
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Signal, geteuid, kill_process};
+use status::Status;
 use tokio::time::{Instant, sleep};
 
 use super::output::note;
@@ -31,6 +31,9 @@ const SETTLING: Duration = Duration::from_secs(15);
 
 /// A node that is damaged, was removed or lost its data ends with one of these.
 pub(crate) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
+
+/// A node that fails ends its log with this and its exit code. Without systemd, nothing else keeps that.
+pub(crate) const EXIT_CODE: &str = "exit_code=";
 
 /// A machine, by the configuration file of its node. That need not exist yet.
 pub(crate) struct Machine {
@@ -81,7 +84,7 @@ impl Machine {
     pub(crate) async fn status(&self) -> Result<Status, ExitError> {
         self.status_when(SETTLING, |status| !status.settling).await?;
         // One late hello is no dead node.
-        let all_answer = |status: &Status| status.nodes.iter().all(|node| node.role != "unknown");
+        let all_answer = |status: &Status| status.nodes.iter().all(|node| node.answers());
         self.status_when(Duration::from_secs(1), all_answer).await
     }
 
@@ -123,7 +126,7 @@ impl Machine {
     pub(crate) async fn found_cluster(&self) -> Result<(), ExitError> {
         let status = self.node()?.status().await?;
         if status.me.is_none() {
-            run(self.quorate("cluster bootstrap --single").arg(status.member))?;
+            run(self.quorate("cluster bootstrap --single").arg(status.facts.member))?;
         }
         Ok(())
     }
@@ -137,8 +140,8 @@ impl Machine {
         if self.is_service() {
             systemctl("enable quorate")?;
             if systemctl("start quorate").is_err() {
-                let code = systemctl("show --value -p ExecMainStatus quorate")?;
-                return Err(ExitError::new(exit(code.parse().ok()), self.why_off()));
+                let (why, exit) = self.why_off();
+                return Err(ExitError::new(exit, why));
             }
             return systemctl("enable --now quorate-backup.timer").map(drop);
         }
@@ -155,7 +158,7 @@ impl Machine {
         let mut child = command.spawn().map_err(ExitError::io)?;
         while node.status().await.is_err() {
             if let Some(ended) = child.try_wait().map_err(ExitError::io)? {
-                return Err(ExitError::new(exit(ended.code()), self.why_off()));
+                return Err(ExitError::new(exit(ended.code()), self.why_off().0));
             }
             sleep(PAUSE).await;
         }
@@ -178,21 +181,28 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the last words of a node that is off.
-    pub(crate) fn why_off(&self) -> String {
+    /// Returns the last words of a node that is off, and its exit code.
+    pub(crate) fn why_off(&self) -> (String, Exit) {
         let log = match self.is_service() {
             true => run(Command::new("journalctl").args(["--identifier=quorate", "--output=cat", "--lines=10"])).ok(),
             false => fs::read_to_string(self.beside("node.log")).ok(),
         };
-        let mut lines = Vec::new();
+        let (mut lines, mut code) = (Vec::new(), None);
         for line in log.iter().flat_map(|log| log.lines().rev()).map_while(|line| line.strip_prefix("quorate: ")) {
-            if !lines.contains(&line) {
-                lines.insert(0, line);
+            match line.strip_prefix(EXIT_CODE) {
+                Some(number) if lines.is_empty() => code = number.parse().ok(),
+                // The end of the start before.
+                Some(_) => break,
+                None => lines.insert(0, line),
             }
         }
+        lines.dedup();
+        if self.is_service() {
+            code = systemctl("show --value -p ExecMainStatus quorate").ok().and_then(|code| code.parse().ok());
+        }
         match lines.is_empty() {
-            true => "it was stopped, or ended without a message".to_owned(),
-            false => lines.join("\n"),
+            true => ("it was stopped, or ended without a message".to_owned(), exit(code)),
+            false => (lines.join("\n"), exit(code)),
         }
     }
 

@@ -62,7 +62,7 @@ async fn check_above_head(admin: &Admin, key: PublicKeyHash, chains: &Chains) ->
         )),
         Err(error) => Err(format!(
             "refused: a first level must stay above the head of the chain, but {}; try again when the octez-node is synced",
-            error.problem()
+            error.what
         )),
     }
 }

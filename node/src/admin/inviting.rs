@@ -14,8 +14,9 @@ use rules::state::NodeStatus;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::{Admin, load, report, store};
+use super::Admin;
 use crate::config::{is_host_and_port, node_name};
+use crate::facts::{load, store};
 use crate::keys::delivery::tokens;
 use crate::peers::guests::Host;
 use crate::peers::invitation::{Code, Guest, Invitation, Visit, Welcome, firewall};
@@ -89,7 +90,7 @@ impl Admin {
         wish: Option<String>,
         fingerprint: Option<Fingerprint>,
     ) -> Result<Welcome, String> {
-        let status = report::status(self);
+        let status = self.observer.facts();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
         let mut open = self.invitation.lock();
         let valid = open.valid().filter(|invitation| invitation.code == *code && !invitation.is_used());
@@ -134,7 +135,9 @@ impl Admin {
             guests: invitation.guests,
             octez_node: octez_node.filter(|_| !is_secret).map(|node| node.setting()),
             has_secret_octez_node: is_secret,
-            times: self.times.changed(),
+            times: self.config.times.changed(),
+            heartbeat_url: self.config.heartbeat_url.as_ref().map(|url| url.secret().to_string()),
+            settings: self.config.common_settings(),
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
             has_shares: !self.keyring.holdings().is_empty(),
@@ -179,7 +182,9 @@ impl Host for Admin {
                 return Err("the address of this machine is not HOST:PORT".to_owned());
             }
             let reached = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await? };
-            reached.await.map_err(|error| firewall("the other nodes", &self.address, &address, &error.to_string()))?;
+            reached.await.map_err(|error| {
+                firewall("the other nodes", &self.config.peers_address, &address, &error.to_string())
+            })?;
             // The operator confirms an address, so the key must really be there.
             if fingerprint.is_some() && key_at(&address).await != fingerprint {
                 return Err(format!("another node answers at {address}; correct peers.address in node.toml"));
@@ -192,7 +197,7 @@ impl Host for Admin {
 /// Adds confirmed guests to the cluster, and sends them their keys. Runs until it is aborted.
 pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
     loop {
-        sleep(admin.times.hello_interval).await;
+        sleep(admin.config.times.hello_interval).await;
         if let Some(seen) = admin.invitation().filter(|seen| seen.is_used() && seen.finished.is_none())
             && let Some(failures) = admin.add_guests(&seen).await
         {

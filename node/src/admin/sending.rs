@@ -8,10 +8,11 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
+use status::NodeReport;
 use tezos::PublicKeyHash;
 use tokio::task::spawn_blocking;
 
-use super::{Admin, NodeReport, report};
+use super::Admin;
 use crate::cluster::KeyReceiver;
 use crate::keys::delivery::{Delivery, Receipt, Source};
 use crate::peers::transport::CallError;
@@ -22,7 +23,7 @@ impl Admin {
         if !self.is_up_to_date(self.cluster.deadline()).await {
             return Err("no majority confirms who is a member, so nothing was sent; see `quorate check`".to_owned());
         }
-        let mut voters = report::status(self).nodes;
+        let mut voters = self.observer.facts().nodes;
         voters.retain(|node| node.status == NodeStatus::Voter && nodes.contains(&node.fingerprint));
         if voters.len() != nodes.len() || !keys.iter().all(|key| self.is_enrolled(key)) {
             return Err("the nodes or keys have changed, so nothing was sent; run `quorate key send` again".to_owned());
@@ -89,7 +90,7 @@ impl KeyReceiver for Admin {
             let receipt = receipt.map_err(|error| error.to_string())?;
             if let Receipt::Stored = receipt {
                 tracing::warn!("the secret key of {key} was received from node {from}");
-                let (keyring, within) = (Arc::clone(&self.keyring), self.times.operator_deadline);
+                let (keyring, within) = (Arc::clone(&self.keyring), self.config.times.operator_deadline);
                 let reloaded = spawn_blocking(move || keyring.reload(false, within)).await;
                 reloaded.map_err(|error| error.to_string())?.map_err(|error| error.what)?;
                 let mut statuses = self.keyring.status(&[key], None).into_iter();

@@ -17,6 +17,7 @@ use raft_store::types::EntryId;
 use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
 use rules::policy::{ProveRequest, Requester};
+use status::Status;
 use tezos::{PublicKeyHash, Signature};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
@@ -24,9 +25,9 @@ use tokio::time::{Instant, sleep};
 
 use super::error::ApiError;
 use super::key_status::NodeKeyStatus;
-use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse, Status};
+use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse};
 use super::watermarks::WatermarkExport;
-use super::{Admin, checks, key_status, report};
+use super::{Admin, checks, key_reports, key_status};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
 use crate::peers::invitation::Invitation;
 use crate::request::SignerRequest;
@@ -36,7 +37,7 @@ use crate::request::reply::{Known, Reply};
 ///
 /// It replaces the socket of an earlier run. The caller has locked the data directory, so no other
 /// node uses it.
-pub fn bind(path: &Path) -> io::Result<UnixListener> {
+pub(crate) fn bind(path: &Path) -> io::Result<UnixListener> {
     match std::fs::remove_file(path) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -48,7 +49,11 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Serves requests until `stop` turns true.
-pub async fn serve(listener: UnixListener, admin: Arc<Admin>, mut stop: watch::Receiver<bool>) -> io::Result<()> {
+pub(crate) async fn serve(
+    listener: UnixListener,
+    admin: Arc<Admin>,
+    mut stop: watch::Receiver<bool>,
+) -> io::Result<()> {
     let routes = Router::new()
         .route("/status", get(status))
         .route("/cluster/bootstrap", post(bootstrap))
@@ -74,9 +79,9 @@ async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
     if admin.cluster.has_retired() {
         // It only hands over for some seconds. A command must find it stopped, and say why.
         admin.cluster.must_stop().await;
-        sleep(admin.times.operator_deadline).await;
+        sleep(admin.config.times.operator_deadline).await;
     }
-    Json(report::status(&admin))
+    Json(admin.observer.status())
 }
 
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
@@ -84,12 +89,12 @@ async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
         // Another node may just have changed a key. Without a majority, old keys are better than none.
         admin.is_up_to_date(admin.cluster.deadline()).await;
     }
-    Json(report::keys(&admin))
+    Json(key_reports::of(&admin))
 }
 
 async fn watermarks(State(admin): State<Arc<Admin>>) -> Result<Json<WatermarkExport>, ApiError> {
     // Without a majority, this node's watermarks still help a recovery.
-    let confirmed = admin.is_up_to_date(admin.times.operator_deadline).await;
+    let confirmed = admin.is_up_to_date(admin.config.times.operator_deadline).await;
     admin.export(confirmed).map(Json).ok_or_else(ApiError::no_cluster)
 }
 
@@ -106,7 +111,7 @@ async fn bootstrap(
         "bound to a cluster"
     );
     // On the last node of the cluster, this waits for the first leader.
-    let until = Instant::now().checked_add(admin.times.leader_wait).unwrap_or_else(Instant::now);
+    let until = Instant::now().checked_add(admin.config.times.leader_wait).unwrap_or_else(Instant::now);
     let leader = admin.cluster.wait_for_leader(until).await;
     let cluster_id = hex::encode(binding.cluster_id);
     Ok(Json(BootstrapResponse { cluster_id, me: binding.me, leader }))
@@ -171,7 +176,7 @@ async fn reload(
     Json(retry_pins): Json<bool>,
 ) -> Result<Json<ReloadResponse>, ApiError> {
     let keyring = Arc::clone(&admin.keyring);
-    let within = admin.times.operator_deadline;
+    let within = admin.config.times.operator_deadline;
     // Decrypting keys takes processor time, and HSMs may be slow.
     let reloaded = tokio::task::spawn_blocking(move || keyring.reload(retry_pins, within)).await;
     let reloaded = reloaded.map_err(|ended| {
@@ -238,7 +243,7 @@ async fn prove(State(admin): State<Arc<Admin>>, Json(key): Json<PublicKeyHash>) 
 
 impl Admin {
     pub(super) fn deadline(&self) -> Instant {
-        after(self.times.operator_deadline)
+        after(self.config.times.operator_deadline)
     }
 
     /// Waits until this node has applied everything that was committed before, or for `within`. A node that
@@ -249,7 +254,7 @@ impl Admin {
             if Instant::now() >= until {
                 return false;
             }
-            sleep(self.times.heartbeat).await;
+            sleep(self.config.times.heartbeat).await;
         }
         true
     }

@@ -17,7 +17,8 @@ use tokio::time::sleep;
 
 use super::Admin;
 use super::types::KeyPolicyReport;
-use crate::cluster::{Cluster, OldNode};
+use crate::cluster::Cluster;
+use status::OldNode;
 
 /// The version of the export. A reader refuses a version that it does not know.
 pub const FORMAT: u16 = 1;
@@ -149,7 +150,7 @@ impl Admin {
     pub(super) fn export(&self, confirmed: bool) -> Option<WatermarkExport> {
         let mut export = WatermarkExport::of_cluster(&self.cluster, confirmed)?;
         if let Some(own) = export.voters.get_mut(&export.node) {
-            own.address.clone_from(&self.address);
+            own.address.clone_from(&self.config.peers_address);
         }
         Some(export)
     }
@@ -161,7 +162,7 @@ pub(crate) async fn back_up_members(admin: Arc<Admin>) {
     let (dir, peers) = (&admin.config.backup_dir, admin.cluster.data_dir().peer_records());
     let mut known = None;
     loop {
-        sleep(admin.times.hello_interval).await;
+        sleep(admin.config.times.hello_interval).await;
         let nodes = admin.cluster.view().borrow().nodes.clone();
         let nodes = nodes.iter().map(|(id, node)| (peers.present(*id, &node.member), node.status));
         let nodes: Vec<_> = nodes.collect();

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_store::codec;
-use raft_store::hello::{DiskHealth, Hello, Power};
+use raft_store::hello::Hello;
+use rules::member::{DiskHealth, Power};
 use tezos::PublicKeyHash;
 
 use crate::keys::share::Holdings;

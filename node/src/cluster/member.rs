@@ -22,13 +22,14 @@ use tokio::time::Instant;
 
 use super::capabilities::SHARES_TAG;
 use super::progress::STUCK_TAG;
-use super::view::{Stuck, View};
+use super::view::View;
 use super::{Inner, peer_timeout, state_check};
 use crate::exit::{Exit, ExitError};
 use crate::peers::peer_table::{Leadership, NumberedHello, TRUSTED_TAG};
 use crate::peers::pins::Pins;
 use crate::peers::transport::Peer;
 use crate::peers::trust::PeerTrust;
+use status::Stuck;
 
 /// What runs once a node is in a cluster.
 pub(super) struct RaftNode {

@@ -16,8 +16,9 @@ use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;
-use super::{Inner, Stuck, View, responds};
+use super::{Inner, View, responds};
 use crate::config::Times;
+use status::Stuck;
 
 /// The tag in the hello of a node that is [`Stuck::Disk`].
 pub(super) const STUCK_TAG: u8 = 5;

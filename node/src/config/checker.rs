@@ -177,12 +177,14 @@ impl<'a> Checker<'a> {
 fn advice(error: &str) -> &'static str {
     match error {
         "invalid type: map, expected a sequence" => "; write the name in two brackets, [[keystore]]",
-        // Our own functions say what to do.
-        _ if error.contains("; ") => "",
         _ if error.starts_with("unknown field") => "; fix its name or remove it",
         _ if error.starts_with("unknown variant") => "; write one of these",
         _ if error.starts_with("missing field") => "; add it",
-        _ => "; write a value of the expected type",
+        _ if error.starts_with("invalid ") || error.starts_with("data did not") => {
+            "; write a value of the expected type"
+        }
+        // Our own functions say what to do.
+        _ => "",
     }
 }
 

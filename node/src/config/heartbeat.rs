@@ -12,7 +12,7 @@ pub struct HeartbeatUrl(Url);
 
 impl HeartbeatUrl {
     /// Returns the whole URL.
-    pub(crate) const fn secret(&self) -> &Url {
+    pub const fn secret(&self) -> &Url {
         &self.0
     }
 }

@@ -17,17 +17,17 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
+use status::Fault;
 use tokio::signal::unix::Signal;
 use tokio::task::spawn_blocking;
 use tokio::time::interval;
 use tokio_rustls::TlsAcceptor;
 use zeroize::Zeroizing;
 
-use crate::admin::duration;
 use crate::config::TlsFiles;
 use crate::exit::{Exit, ExitError};
 use crate::input::{self, WRITTEN_BYTES_MAX};
-use crate::problems::Problems;
+use crate::metrics::Faults;
 
 /// How often the files are read again.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -65,12 +65,12 @@ impl Certificate {
 
     /// Uses renewed files, after SIGHUP or when they have changed, and warns before the certificate
     /// ends. Runs until it is aborted.
-    pub async fn watch(self: Arc<Self>, mut hangup: Signal, problems: Problems, seconds_left: Gauge) {
+    pub async fn watch(self: Arc<Self>, mut hangup: Signal, faults: Faults, seconds_left: Gauge) {
         let mut ticks = interval(INTERVAL);
         loop {
             let (left, ending) = self.ending();
             seconds_left.set(left);
-            report(&problems, "the end of the certificate", ending);
+            report(&faults, "certificate", ending);
             let requested = tokio::select! {
                 _ = ticks.tick() => false,
                 Some(()) = hangup.recv() => true,
@@ -85,10 +85,11 @@ impl Certificate {
                 Ok(false) if requested => tracing::info!("the HTTPS certificate is still the same"),
                 Ok(false) | Err(_) => {}
             }
-            let rejected = renewed
-                .err()
-                .map(|error| format!("the old HTTPS certificate stays in use, because the new one is wrong: {error}"));
-            report(&problems, "the new certificate", rejected);
+            let rejected = renewed.err().map(|error| Fault::Setting {
+                name: "signer.tls".to_owned(),
+                error: format!("the old HTTPS certificate stays in use, because the new one is wrong: {error}"),
+            });
+            report(&faults, "signer.tls", rejected);
         }
     }
 
@@ -106,23 +107,13 @@ impl Certificate {
     }
 
     /// Returns the seconds until the certificate ends, and a warning if that is soon.
-    pub fn ending(&self) -> (i64, Option<String>) {
-        let (now, end) = (UnixTime::now(), end(&self.current.read()));
-        let path = self.files.certificate.display();
-        let seconds = |left: u64| i64::try_from(left).unwrap_or(i64::MAX);
-        match end.checked_sub(now.as_secs()) {
-            None => (
-                seconds(now.as_secs().saturating_sub(end)).saturating_neg(),
-                Some(format!("the HTTPS certificate {path} has ended, so clients refuse it; renew it")),
-            ),
-            Some(left) if left < WARNING_SECONDS => {
-                // In whole hours, because each new text is logged.
-                let time = duration(left.div_ceil(3600).saturating_mul(3600));
-                let text = format!("the HTTPS certificate {path} ends in {time}; renew it");
-                (seconds(left), Some(text))
-            }
-            Some(left) => (seconds(left), None),
-        }
+    pub fn ending(&self) -> (i64, Option<Fault>) {
+        let (now, end) = (UnixTime::now().as_secs(), end(&self.current.read()));
+        let left = end.saturating_sub(now);
+        // In whole hours, because each new text is logged.
+        let fault =
+            Fault::Certificate { path: self.files.certificate.display().to_string(), hours: left.div_ceil(3600) };
+        (end.checked_signed_diff(now).unwrap_or(i64::MAX), (left < WARNING_SECONDS).then_some(fault))
     }
 }
 
@@ -132,14 +123,12 @@ impl ResolvesServerCert for Certificate {
     }
 }
 
-/// Sets or removes a problem, and logs it when it is new.
-fn report(problems: &Problems, part: &'static str, problem: Option<String>) {
-    if let Some(text) = &problem
-        && !problems.texts().contains(text)
-    {
-        tracing::warn!("{text}");
+/// Sets or removes a fault, and logs it when it is new.
+fn report(faults: &Faults, part: &'static str, fault: Option<Fault>) {
+    let before = faults.set(part, fault.clone());
+    if let Some(fault) = fault.filter(|fault| before.as_ref() != Some(fault)) {
+        tracing::warn!("{fault}");
     }
-    problems.set(part, problem);
 }
 
 fn read(files: &TlsFiles) -> Result<CertifiedKey, ExitError> {

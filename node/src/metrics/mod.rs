@@ -4,6 +4,7 @@
 //! create many series.
 
 mod conflicts;
+mod faults;
 mod recent;
 mod series;
 
@@ -23,7 +24,8 @@ use tokio::time::Instant;
 
 use self::conflicts::{Conflicts, ConflictsByKey};
 use crate::request::reply::Reply;
-pub use recent::{MINUTES, Minute, Recent, Unsigned};
+pub use faults::Faults;
+use recent::Recent;
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 type Histograms<const N: usize> = Family<Labels<N>, Histogram, fn() -> Histogram>;
@@ -39,7 +41,7 @@ pub struct Metrics {
     responses: Family<[(&'static str, u16); 1], Counter>,
     requests_seconds: Histograms<2>,
     stages_seconds: Histograms<1>,
-    recent: Mutex<Recent>,
+    pub(crate) recent: Mutex<Recent>,
     started: Instant,
 }
 
@@ -129,7 +131,7 @@ impl Metrics {
         self.requests.get_or_create(&[kind, result, path]).inc();
         self.requests_seconds.get_or_create(&[kind, path]).observe(took.as_secs_f64());
         let Some(reason) = reply.reason() else {
-            return self.recent.lock().signed(took, Instant::now());
+            return;
         };
         // The node that decides counts the reason.
         if via != Via::Leader {
@@ -152,21 +154,9 @@ impl Metrics {
         self.conflicts.count(key);
     }
 
-    /// Remembers a request without a signature, for the status.
-    pub fn remember(&self, unsigned: Unsigned) {
-        self.recent.lock().unsigned(unsigned);
-    }
-
     /// Returns how long this node has been running.
     pub fn uptime(&self) -> Duration {
         self.started.elapsed()
-    }
-
-    /// Returns what happened in the last hour.
-    pub fn recent(&self) -> Recent {
-        let mut recent = self.recent.lock();
-        recent.advance(Instant::now());
-        recent.clone()
     }
 
     /// Counts a response of the signer API.

@@ -1,97 +1,69 @@
-//! The signatures of the last hour, and the last refusal or failure of each reason and key, for the status.
+//! What the clients of this node got lately, for the status. The node that is asked remembers it, because only that
+//! one knows the client, and what it has really received.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
+use status::{Reason, Speed, Unsigned};
+use tezos::PublicKeyHash;
 use tokio::time::Instant;
 
-/// The length of the history.
-pub const MINUTES: usize = 60;
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+/// As many as the page shows.
+const LEVELS_MAX: usize = 100;
 
-/// What the status shows of earlier requests. Its size is limited.
-#[derive(Clone, Debug, Default)]
-pub struct Recent {
-    /// The last minutes, the newest last.
-    pub minutes: VecDeque<Minute>,
-    /// The last request without a signature, for each reason and enrolled key.
-    pub unsigned: BTreeMap<(&'static str, Option<PublicKeyHash>), Unsigned>,
-    /// When the newest minute started.
-    since: Option<Instant>,
-}
-
-/// How long signatures took in one minute.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Minute {
-    /// The number of signatures.
-    pub signed: u32,
-    /// How long they took together.
-    pub total: Duration,
-    /// How long the slowest one took.
-    pub slowest: Duration,
-}
-
-/// A request that got no signature.
-#[derive(Clone, Debug)]
-pub struct Unsigned {
-    /// The label of the reason.
-    pub reason: &'static str,
-    /// The kind of the message.
-    pub kind: &'static str,
-    /// The key, if it is enrolled. Clients can make up others.
-    pub key: Option<PublicKeyHash>,
-    /// The text for the baker.
-    pub text: String,
-    /// The client that sent it, or the node that forwarded it.
-    pub sender: String,
-    /// What was to be signed, if that is a consensus message.
-    pub consensus: Option<(ChainId, Kind, LevelRound)>,
-    /// When this happened last.
-    pub at: Instant,
-    /// How often it has happened since the node started.
-    pub count: u64,
-}
-
-impl Unsigned {
-    /// Returns how long ago this was, in seconds.
-    pub fn age_s(&self) -> u64 {
-        self.at.elapsed().as_secs()
-    }
+/// The last hour of signatures, and the last request without one for each key, kind and reason. Clients can make up
+/// keys, so those that are not enrolled count as one.
+#[derive(Debug, Default)]
+pub(crate) struct Recent {
+    minutes: VecDeque<(Instant, Speed)>,
+    unsigned: BTreeMap<(Option<PublicKeyHash>, &'static str, Reason), (Instant, Unsigned)>,
 }
 
 impl Recent {
-    pub(super) fn signed(&mut self, took: Duration, now: Instant) {
-        self.advance(now);
-        if let Some(minute) = self.minutes.back_mut() {
-            minute.signed = minute.signed.saturating_add(1);
-            minute.total = minute.total.saturating_add(took);
-            minute.slowest = minute.slowest.max(took);
+    pub(crate) fn signed(&mut self, key: PublicKeyHash, kind: &'static str, took: Duration) {
+        if self.minutes.back().is_none_or(|(since, _)| since.elapsed() >= MINUTE) {
+            self.minutes.retain(|(since, _)| since.elapsed() < HOUR);
+            self.minutes.push_back((Instant::now(), Speed::default()));
+        }
+        if let Some((_, minute)) = self.minutes.back_mut() {
+            let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+            *minute = minute.and(Speed { signed: 1, total_us: us, slowest_us: us });
+        }
+        for (_, (_, before)) in
+            self.unsigned.range_mut((Some(key), kind, Reason::AboveHead)..=(Some(key), kind, Reason::Other))
+        {
+            before.in_a_row = 0;
         }
     }
 
-    pub(super) fn unsigned(&mut self, mut unsigned: Unsigned) {
-        let reason_and_key = (unsigned.reason, unsigned.key);
-        if let Some(before) = self.unsigned.get(&reason_and_key) {
-            unsigned.count = unsigned.count.saturating_add(before.count);
+    pub(crate) fn not_signed(&mut self, kind: &'static str, mut new: Unsigned) {
+        let place = (new.last.key, kind, new.last.reason);
+        if let Some((_, before)) = self.unsigned.remove(&place) {
+            new.last.count = before.last.count.saturating_add(1);
+            new.in_a_row = before.in_a_row.saturating_add(1);
+            new.levels.extend(before.levels.into_iter().rev().take(LEVELS_MAX));
         }
-        self.unsigned.insert(reason_and_key, unsigned);
+        self.unsigned.insert(place, (Instant::now(), new));
     }
 
-    /// Begins the minute of `now`. Minutes without signatures are in the history too.
-    pub(super) fn advance(&mut self, now: Instant) {
-        const MINUTE: Duration = Duration::from_secs(60);
-        let mut since = *self.since.get_or_insert(now);
-        if self.minutes.is_empty() {
-            self.minutes.push_back(Minute::default());
-        }
-        while let Some(next) = since.checked_add(MINUTE).filter(|next| *next <= now) {
-            since = next;
-            self.minutes.push_back(Minute::default());
-            if self.minutes.len() > MINUTES {
-                self.minutes.pop_front();
-            }
-        }
-        self.since = Some(since);
+    pub(crate) fn speed(&self) -> Speed {
+        let minutes = self.minutes.iter().filter(|(since, _)| since.elapsed() < HOUR);
+        minutes.map(|(_, speed)| *speed).fold(Speed::default(), Speed::and)
+    }
+
+    /// Returns the newest requests without a signature.
+    pub(crate) fn unsigned(&self, within: Duration, count: usize) -> Vec<Unsigned> {
+        let mut all: Vec<_> = self.unsigned.values().filter(|(at, _)| at.elapsed() < within).collect();
+        all.sort_by_key(|(at, _)| Reverse(*at));
+        let aged = all.into_iter().take(count).map(|(at, unsigned)| {
+            let mut unsigned = unsigned.clone();
+            unsigned.last.age_s = at.elapsed().as_secs();
+            unsigned
+        });
+        aged.collect()
     }
 }
 
@@ -99,24 +71,13 @@ impl Recent {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_history_has_the_last_60_minutes() {
-        let (mut recent, start) = (Recent::default(), Instant::now());
-        let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
-        let ms = Duration::from_millis;
-        recent.signed(ms(2), at(0));
-        recent.signed(ms(4), at(0));
-        recent.signed(ms(9), at(3));
-        let signed = |recent: &Recent| {
-            let minutes = recent.minutes.iter();
-            minutes.map(|minute| minute.signed).collect::<Vec<_>>()
-        };
-        assert_eq!(signed(&recent), [2, 0, 0, 1]);
-        let first = recent.minutes.front().unwrap();
-        assert_eq!((first.total, first.slowest), (ms(6), ms(4)));
-        recent.advance(at(62));
-        assert_eq!(recent.minutes.len(), MINUTES);
-        assert_eq!(signed(&recent).iter().sum::<u32>(), 1);
-        assert_eq!(signed(&recent).first(), Some(&1));
+    #[tokio::test(start_paused = true)]
+    async fn the_speed_is_that_of_the_last_hour() {
+        let (mut recent, key) = (Recent::default(), "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx".parse().unwrap());
+        for (ms, minutes) in [(9, 3), (2, 0), (4, 58)] {
+            recent.signed(key, "block", Duration::from_millis(ms));
+            tokio::time::advance(MINUTE * minutes).await;
+        }
+        assert_eq!(recent.speed(), Speed { signed: 2, total_us: 6000, slowest_us: 4000 });
     }
 }

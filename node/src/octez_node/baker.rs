@@ -3,24 +3,14 @@
 use rules::state::KeyRole;
 use serde::Deserialize;
 use serde_json::Value;
+use status::BakerKey;
 use tezos::{Curve, Level, PublicKeyHash};
 
+use super::OctezError;
 use super::OctezNode;
-use crate::exit::ExitError;
 
 /// The number of blocks in a minute on Mainnet.
 const RECENT_BLOCKS: u32 = 10;
-
-/// A key that a baker signs with.
-#[derive(Clone, Copy, Debug)]
-pub struct BakerKey {
-    /// The hash of the public key.
-    pub hash: PublicKeyHash,
-    /// How the baker uses it.
-    pub role: KeyRole,
-    /// The cycle in which it becomes active, unless it is.
-    pub pending: Option<u32>,
-}
 
 #[derive(Deserialize)]
 struct Keys {
@@ -37,7 +27,7 @@ struct Key {
 
 impl OctezNode {
     /// Returns the consensus keys of a baker, the active one first, then its companion keys.
-    pub async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, ExitError> {
+    pub async fn keys_of(&self, baker: PublicKeyHash) -> Result<Vec<BakerKey>, OctezError> {
         let mut keys: Vec<BakerKey> = Vec::new();
         for (name, role) in [("consensus_key", KeyRole::Consensus), ("companion_key", KeyRole::Companion)] {
             // Only a tz4 key needs a companion.
@@ -57,7 +47,7 @@ impl OctezNode {
     }
 
     /// Returns the last level that one of these keys has attested in the last minute. A small baker may have had no turn.
-    pub async fn last_attested(&self, keys: &[PublicKeyHash]) -> Result<Option<Level>, ExitError> {
+    pub async fn last_attested(&self, keys: &[PublicKeyHash]) -> Result<Option<Level>, OctezError> {
         let (_, head) = self.head().await?;
         let keys: Vec<Value> = keys.iter().map(|key| key.to_string().into()).collect();
         for block in (0..RECENT_BLOCKS).filter_map(|back| head.get().checked_sub(back)) {

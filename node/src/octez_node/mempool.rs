@@ -7,8 +7,8 @@ use serde_json::Value;
 use tezos::message::{ConsensusMessage, Preattestation};
 use tezos::{ChainId, Curve, Level, LevelRound, PublicKeyHash, Round, Signature};
 
+use super::OctezError;
 use super::OctezNode;
-use crate::exit::ExitError;
 
 /// A preattestation, and a signature that is not verified yet.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ const QUERY: &str = "validation_pass=0&refused=false&outdated=false&branch_refus
 
 impl OctezNode {
     /// Returns the preattestations that the octez-node shows for a key.
-    pub(crate) async fn pending(&self, key: PublicKeyHash) -> Result<Vec<Pending>, ExitError> {
+    pub(crate) async fn pending(&self, key: PublicKeyHash) -> Result<Vec<Pending>, OctezError> {
         let path = format!("/chains/main/mempool/pending_operations?source={key}&{QUERY}");
         Ok(read(&self.ask(&path).await?, key.curve(), self.chain))
     }

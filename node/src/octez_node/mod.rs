@@ -48,6 +48,35 @@ impl PartialEq for OctezNode {
     }
 }
 
+/// Why an octez-node gives no usable answer.
+#[derive(Debug, thiserror::Error)]
+#[error("{what}; {next}")]
+pub struct OctezError {
+    /// What is wrong.
+    pub what: String,
+    next: String,
+    /// The chain, if it gives no current head at all, so that a person may type the level instead.
+    by_hand: Option<ChainId>,
+}
+
+impl OctezError {
+    fn new(what: String, next: impl Into<String>) -> Self {
+        Self { what, next: next.into(), by_hand: None }
+    }
+
+    /// Returns the error for a command that takes a level with this option.
+    pub fn with_option(self, option: &str) -> ExitError {
+        let instead = self.by_hand.map(|chain| format!(", or use `{option} {chain}=LEVEL`")).unwrap_or_default();
+        ExitError::failed(format!("{self}{instead}"))
+    }
+}
+
+impl From<OctezError> for ExitError {
+    fn from(error: OctezError) -> Self {
+        Self::failed(error)
+    }
+}
+
 #[derive(Deserialize)]
 struct Header {
     chain_id: ChainId,
@@ -90,7 +119,7 @@ impl FromStr for OctezNode {
 
 impl OctezNode {
     /// Returns the chain and its current level.
-    pub async fn head(&self) -> Result<(ChainId, Level), ExitError> {
+    pub async fn head(&self) -> Result<(ChainId, Level), OctezError> {
         Ok((self.chain, self.head_and_age().await?.0))
     }
 
@@ -100,33 +129,30 @@ impl OctezNode {
     }
 
     /// Like [`Self::head`], but returns the level and how long ago that block was made.
-    pub(crate) async fn head_and_age(&self) -> Result<(Level, Duration), ExitError> {
+    pub(crate) async fn head_and_age(&self) -> Result<(Level, Duration), OctezError> {
         let (chain, node) = (&self.chain, self.name());
         let head: Header = self.ask("/chains/main/blocks/head/header").await?;
         if head.chain_id != *chain {
             let other = head.chain_id;
-            return Err(ExitError::failed(format!(
-                "the octez-node at {node} is on chain {other}, not on {chain}; use a node on {chain}, or \
-                 `--head {other}=URL` if the key signs on {other}"
-            )));
+            let next = format!("use a node on {chain}, or `--head {other}=URL` if the key signs on {other}");
+            return Err(OctezError::new(format!("the octez-node at {node} is on chain {other}, not on {chain}"), next));
         }
         let status: SyncStatus = self.ask("/chains/main/is_bootstrapped").await?;
         if !status.bootstrapped || status.sync_state != "synced" {
-            return Err(ExitError::failed(format!(
-                "the octez-node at {node} is not synced (bootstrapped: {}, state: {}); wait until it is, or \
-                 use another one",
-                status.bootstrapped, status.sync_state
-            )));
+            let SyncStatus { bootstrapped, sync_state } = status;
+            let what =
+                format!("the octez-node at {node} is not synced (bootstrapped: {bootstrapped}, state: {sync_state})");
+            return Err(OctezError::new(what, "wait until it is, or use another one"));
         }
         let made = SystemTime::from(head.timestamp);
         let age = now().duration_since(made);
         if age.clone().unwrap_or_else(|ahead| ahead.duration()) > AGE_MAX {
-            return Err(ExitError::failed(format!(
-                "the head of the octez-node at {node} is from {}, more than {} seconds from this machine's clock; \
-                 fix the clock or the node, or use `--chain {chain}=LEVEL`",
+            let what = format!(
+                "the head of the octez-node at {node} is from {}, more than {} seconds from this machine's clock",
                 head.timestamp,
                 AGE_MAX.as_secs()
-            )));
+            );
+            return Err(OctezError { by_hand: Some(*chain), ..OctezError::new(what, "fix the clock or the node") });
         }
         Ok((head.level, age.unwrap_or_default()))
     }
@@ -141,12 +167,12 @@ impl OctezNode {
         let mut node: Self = full.parse().map_err(ExitError::failed)?;
         if node.chain == ChainId::MAINNET {
             let head = node.ask::<Header>("/chains/main/blocks/head/header").await;
-            node.chain = head.map_err(|error| match error.what.starts_with("no octez-node answers") {
+            node.chain = head.map_err(|error| match error.by_hand.is_some() {
                 true => ExitError::failed(format!(
                     "It does not answer at {}.\noctez-node answers other machines only if you start it with --rpc-addr 0.0.0.0",
                     node.name()
                 )),
-                false => error,
+                false => error.into(),
             })?.chain_id;
         }
         Ok(node)
@@ -171,14 +197,11 @@ impl OctezNode {
         url.map_or_else(|_wrong| String::new(), |url| url.origin().ascii_serialization())
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T, ExitError> {
+    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T, OctezError> {
         let node = self.name();
         let unreachable = |error: reqwest::Error| {
-            ExitError::failed(format!(
-                "no octez-node answers at {node}: {}; start it, or use `--chain {}=LEVEL`",
-                describe(&error.without_url()),
-                self.chain
-            ))
+            let what = format!("no octez-node answers at {node}: {}", describe(&error.without_url()));
+            OctezError { by_hand: Some(self.chain), ..OctezError::new(what, "start it") }
         };
         let http = match self.http.get() {
             Some(http) => http,
@@ -194,7 +217,7 @@ impl OctezNode {
             let location = location.and_then(|location| reqwest::Url::parse(location.to_str().ok()?).ok());
             let other = location
                 .map_or_else(|| "the address that it names".to_owned(), |url| url.origin().ascii_serialization());
-            return Err(ExitError::failed(format!("{node} only redirects to another address, so use {other}")));
+            return Err(OctezError::new(format!("{node} only redirects to another address"), format!("use {other}")));
         }
         let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX);
         let understood = match body.collect().await {
@@ -206,10 +229,8 @@ impl OctezNode {
         };
         understood.map_err(|what| {
             let path = path.split('?').next().unwrap_or_default();
-            ExitError::failed(format!(
-                "{node} does not answer {path} as an octez-node does: {what}; use the RPC address of an octez-node, by \
-                 default http://127.0.0.1:8732"
-            ))
+            let next = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
+            OctezError::new(format!("{node} does not answer {path} as an octez-node does: {what}"), next)
         })
     }
 }

@@ -4,48 +4,54 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use status::Phone;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{Admin, half_dead, status};
-use crate::config::{HeartbeatUrl, MINUTE};
+use crate::config::HeartbeatUrl;
+use crate::facts::{Observer, milliseconds};
 use crate::http_client::{self, describe};
 
 /// The time limit for a request.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Sends the heartbeats while this node leads. Runs until it is aborted.
-pub(crate) async fn send(url: HeartbeatUrl, admin: Arc<Admin>) {
-    let interval = admin.times.witness_interval;
+pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
+    let (times, mut phone) = (&observer.config.times, Phone::default());
     let mut sent: Option<Instant> = None;
     let mut was_well = true;
     loop {
-        sleep(interval).await;
-        if !admin.cluster.view().borrow().is_leader {
-            admin.problems.set_source("heartbeat_url", None);
+        sleep(times.witness_interval).await;
+        let silence = phone.silence(&observer.status(), milliseconds(observer.metrics.uptime()));
+        if !observer.cluster.view().borrow().is_leader {
+            observer.faults.set_source("heartbeat_url", None);
             continue;
         }
-        let stuck = half_dead::stuck(&admin.cluster.view().borrow()).next();
-        let problem = status(&admin).not_baking.or(stuck);
-        match (std::mem::replace(&mut was_well, problem.is_none()), problem) {
+        match (std::mem::replace(&mut was_well, silence.is_none()), silence) {
             (true, Some(problem)) => tracing::warn!("heartbeats stop: {problem}"),
-            (false, None) => tracing::info!("all is well, so the heartbeats continue"),
+            (false, None) => tracing::info!("the heartbeats continue"),
             (true, None) | (false, Some(_)) => {}
         }
-        if was_well && sent.is_none_or(|at| at.elapsed() >= interval.saturating_mul(MINUTE)) {
+        if was_well && sent.is_none_or(|at| at.elapsed() >= times.minute()) {
             sent = Some(Instant::now());
-            let error = request(&url).await.err();
-            let error = error.map(|error| format!("{url} {error}"));
-            admin.problems.set_source("heartbeat_url", error);
+            observer.faults.set_source("heartbeat_url", request(&url).await.err());
         }
     }
 }
 
-async fn request(url: &HeartbeatUrl) -> Result<(), String> {
-    let failed = |error: reqwest::Error| format!("does not answer: {}", describe(&error.without_url()));
+/// Sends one heartbeat.
+pub async fn request(url: &HeartbeatUrl) -> Result<(), String> {
+    let failed = |error: reqwest::Error| format!("{url} does not answer: {}", describe(&error.without_url()));
     let http = http_client::for_url(url.secret().as_str(), PATIENCE).map_err(failed)?;
-    let answer = http.get(url.secret().clone()).send().await;
-    match answer.map_err(failed)?.status() {
-        status if status.is_success() => Ok(()),
-        status => Err(format!("answers {status}")),
+    let mut answer = http.get(url.secret().clone()).send().await.map_err(failed)?;
+    if !answer.status().is_success() {
+        return Err(format!("{url} answers {}", answer.status()));
+    }
+    // Healthchecks.io says with 200 that it has thrown a heartbeat away.
+    match answer.chunk().await.map_err(failed)?.as_deref().and_then(|body| body.strip_prefix(b"OK (")) {
+        Some(why) if why.starts_with(b"not found") => {
+            Err(format!("{url} answers \"OK (not found)\", so it has no check with this URL"))
+        }
+        Some(_) => Err(format!("{url} answers that it has ignored the heartbeat")),
+        None => Ok(()),
     }
 }

@@ -29,16 +29,6 @@ pub(crate) fn haproxy(config: &Config, hosts: &[(String, &str)]) -> Option<Strin
     (!hosts.is_empty() && config.signer.tls.is_none()).then(|| all.join("\n"))
 }
 
-/// Returns the commands that give HAProxy the configuration of this node.
-pub fn update(config: &Config) -> [String; 2] {
-    let host = config.peers_address.rsplit_once(':').unwrap_or_default().0;
-    let port = config.ops_listen.port();
-    [
-        format!("curl -fo /etc/haproxy/haproxy.cfg http://{host}:{port}/haproxy.cfg"),
-        "systemctl restart haproxy".to_owned(),
-    ]
-}
-
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
     let (signer, ops) = (signer.port(), ops.port());
     let from = |file: &str, start: &str| -> Vec<String> {

@@ -1,11 +1,11 @@
 //! The port for health, metrics and status. It is read-only.
 
 pub mod health;
-pub(crate) mod heartbeat_url;
+pub mod heartbeat_url;
 pub mod load_balancers;
-mod page;
+mod problems;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,9 +16,13 @@ use hyper::{Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::time::Instant;
+
+pub(crate) use self::problems::ProblemMetric;
 
 use self::health::{Check, Facts, Health, Monitor};
 use crate::config::Limits;
+use crate::facts::Observer;
 use crate::http::{Handler, serve};
 use crate::metrics::Metrics;
 use crate::request::reply;
@@ -26,31 +30,17 @@ use crate::request::reply;
 /// The maximum number of connections.
 pub(crate) const CONNECTIONS_MAX: usize = 32;
 
-/// What the port needs from the rest of the node.
-pub(crate) trait Pages: Send + Sync {
-    /// Returns the page for people, as HTML.
-    fn page(&self, monitor: &Monitor) -> String;
-
-    /// Returns the configuration of HAProxy, if this node has one.
-    fn haproxy(&self) -> Option<String>;
-
-    /// Returns why the baker needs attention.
-    fn not_baking(&self) -> Option<String>;
-
-    /// Notes who has asked whether this node is ready.
-    fn checked_by(&self, client: IpAddr);
-}
-
 /// The routes of the port.
 pub(crate) struct Ops {
     monitor: Monitor,
     metrics: Arc<Metrics>,
-    pages: Arc<dyn Pages>,
+    /// The tests of the probes have none.
+    observer: Option<Arc<Observer>>,
 }
 
 impl Ops {
-    pub(crate) fn new(monitor: Monitor, metrics: Arc<Metrics>, pages: Arc<dyn Pages>) -> Arc<Self> {
-        Arc::new(Self { monitor, metrics, pages })
+    pub(crate) fn new(monitor: Monitor, metrics: Arc<Metrics>, observer: Option<Arc<Observer>>) -> Arc<Self> {
+        Arc::new(Self { monitor, metrics, observer })
     }
 
     fn metrics(&self) -> Response<Full<Bytes>> {
@@ -65,30 +55,34 @@ impl Ops {
 impl Handler for Ops {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let health = self.monitor.health();
-        let response = match request.uri().path() {
-            "/" => html(self.pages.page(&self.monitor)),
-            "/haproxy.cfg" => match self.pages.haproxy() {
-                Some(text) => reply::text(StatusCode::OK, "text/plain; charset=utf-8", text),
-                None => reply::empty(StatusCode::NOT_FOUND),
-            },
-            "/baking" => match self.pages.not_baking() {
+        let response = match (request.uri().path(), &self.observer) {
+            ("/", Some(observer)) => html(status::page(&observer.status())),
+            ("/haproxy.cfg", Some(observer)) => haproxy(observer),
+            ("/baking", Some(observer)) => match observer.status().not_baking {
                 None => reply::json(StatusCode::OK, &json!({ "status": "ok" })),
                 Some(reason) => {
                     let body = json!({ "status": "unavailable", "reason": reason });
                     reply::json(StatusCode::SERVICE_UNAVAILABLE, &body)
                 }
             },
-            "/livez" => health_response(self.monitor.is_alive(), &health, &[]),
-            "/readyz" => {
-                if let Some(client) = request.extensions().get::<SocketAddr>() {
-                    self.pages.checked_by(client.ip().to_canonical());
+            ("/livez", _) => health_response(self.monitor.is_alive(), &health, &[]),
+            ("/readyz", observer) => {
+                if let Some((observer, client)) = observer.as_ref().zip(request.extensions().get::<SocketAddr>()) {
+                    observer.notes.lock().checked_by(client.ip().to_canonical());
                 }
                 health_response(health.is_ready(), &health, &health.failed)
             }
-            "/leader" => health_response(health.leads, &health, &[]),
-            "/metrics" => self.metrics(),
-            "/status" => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
-            path => {
+            ("/leader", _) => health_response(health.leads, &health, &[]),
+            ("/metrics", observer) => {
+                if let Some(observer) = observer
+                    && request.headers().contains_key("x-prometheus-scrape-timeout-seconds")
+                {
+                    observer.notes.lock().scraped_at = Some(Instant::now());
+                }
+                self.metrics()
+            }
+            ("/status", _) => reply::json(StatusCode::OK, &status(&self.monitor.facts(), &health)),
+            (path, _) => {
                 let name = path.strip_prefix("/readyz/");
                 let check = Check::ALL.into_iter().find(|check| Some(check.name()) == name);
                 match check {
@@ -104,6 +98,17 @@ impl Handler for Ops {
         let allowed = HeaderValue::from_static("GET, HEAD");
         response.headers_mut().insert(header::ALLOW, allowed);
         response
+    }
+}
+
+fn haproxy(observer: &Observer) -> Response<Full<Bytes>> {
+    let facts = observer.facts();
+    let mut hosts = facts.hosts();
+    // HAProxy asks the first one, so an operator chooses it by fetching the file there.
+    hosts.sort_by_key(|(_, host)| !facts.member.starts_with(&format!("{host}:")));
+    match load_balancers::haproxy(&observer.config, &hosts) {
+        Some(text) => reply::text(StatusCode::OK, "text/plain; charset=utf-8", text),
+        None => reply::empty(StatusCode::NOT_FOUND),
     }
 }
 

@@ -111,8 +111,9 @@ impl CandidateFilter {
 #[cfg(test)]
 pub(crate) mod tests {
     use raft_store::data_dir::DataDir;
-    use raft_store::hello::{Boot, DiskHealth, Power};
+    use raft_store::hello::Boot;
     use rules::member::Fingerprint;
+    use rules::member::{DiskHealth, Power};
 
     use super::*;
     use crate::peers::peer_table::NumberedHello;

@@ -114,7 +114,7 @@ async fn run_client(stream: impl AsyncRead + AsyncWrite, mut calls: mpsc::Unboun
         ended = receive(reader, &sent) => ended,
         ended = send(writer, &mut calls, &sent) => ended,
     };
-    let reason = ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned());
+    let reason = ended.map_or_else(|error| super::tls_transport::describe(&error), |()| CLOSED.to_owned());
     calls.close();
     while let Ok(call) = calls.try_recv() {
         let not_sent = CallError::NotHandled(reason.clone());

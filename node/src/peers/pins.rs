@@ -52,12 +52,14 @@ impl PinSet {
     }
 }
 
+pub(super) const WRONG_SERVER: &str = "but the server's key is";
+
 /// Why a handshake failed: the other side has the wrong key.
 #[derive(Clone, Copy, Eq, PartialEq, thiserror::Error)]
 pub enum PinError {
     /// The server at the address of a member has another key.
     #[error(
-        "node {node} is pinned to {want}, but the server's key is {got}; check the address of the \
+        "node {node} is pinned to {want}, {WRONG_SERVER} {got}; check the address of the \
          node, and whether it uses its own data directory"
     )]
     WrongServer {

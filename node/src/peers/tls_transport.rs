@@ -16,6 +16,7 @@ use rules::member::{Fingerprint, Member};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
 use socket2::SockRef;
+use status::Silence;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
@@ -190,14 +191,28 @@ impl PeerClient {
     }
 }
 
+/// The errors of calls are texts. These stand for what the status tells apart, and only [`silence`] reads them.
+const SILENCES: [(Silence, &str); 3] = [
+    (Silence::OtherVersion, OTHER_VERSION),
+    (Silence::Stranger, "it does not know this node"),
+    (Silence::OtherNode, super::pins::WRONG_SERVER),
+];
+
 /// Why a node does not connect if it speaks another protocol.
 pub const OTHER_VERSION: &str = "it runs a version of Quorate that cannot talk to this one";
 
+/// Returns what the error of a call says about the other end.
+pub(crate) fn silence(error: &str) -> Option<Silence> {
+    SILENCES.into_iter().find_map(|(silence, text)| error.contains(text).then_some(silence))
+}
+
 /// Returns the reason in words.
-fn describe(error: &io::Error) -> String {
-    match is_other_version(error) {
-        true => OTHER_VERSION.to_owned(),
-        false => error.to_string(),
+pub(super) fn describe(error: &io::Error) -> String {
+    let [_, (_, stranger), _] = SILENCES;
+    match error.get_ref().and_then(|error| error.downcast_ref()) {
+        _ if is_other_version(error) => OTHER_VERSION.to_owned(),
+        Some(rustls::Error::AlertReceived(AlertDescription::CertificateUnknown)) => format!("{stranger} ({error})"),
+        Some(_) | None => error.to_string(),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::hello::{DiskHealth, Power};
 use raft_store::state_machine::run_blocking;
+use rules::member::{DiskHealth, Power};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_store::data_dir::{FileId, file_id};
+use status::Fault;
 use tezos::PublicKey;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -14,7 +15,7 @@ use super::systemd;
 use crate::config::{KeystoreConfig, PasswordSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::Keyring;
-use crate::problems::Problems;
+use crate::metrics::Faults;
 
 /// How often the files are looked for.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -55,10 +56,10 @@ impl LateKeys {
     }
 
     /// Opens the keystores again when their files have changed. Runs until it is aborted.
-    pub(super) async fn watch(mut self, problems: Problems) {
+    pub(super) async fn watch(mut self, faults: Faults) {
         let mut opened_at = Instant::now();
         loop {
-            problems.set("keystores", self.error.clone());
+            faults.set("keystores", self.error.clone().map(|error| Fault::Keystore { error }));
             sleep(INTERVAL).await;
             let config = Arc::clone(&self.config);
             // Looking at a file can hang, for example on a network share.

@@ -34,8 +34,8 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::Gauge;
 use raft_store::audit::AuditSink;
 use raft_store::data_dir::{DataDir, DataDirError};
-use raft_store::hello::Power;
 use raft_store::replica::system_clock;
+use rules::member::Power;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::Signal;
@@ -46,13 +46,13 @@ use crate::admin::{self, Admin};
 use crate::cluster::{Cluster, Setup};
 use crate::config::Config;
 use crate::exit::{Exit, ExitError};
+use crate::facts::Observer;
 use crate::http::tls::Certificate;
 use crate::metrics::Metrics;
 use crate::ops::health::{Facts, Monitor};
-use crate::ops::{Ops, heartbeat_url, serve_ops};
+use crate::ops::{Ops, ProblemMetric, heartbeat_url, serve_ops};
 use crate::peers::guests::SharedHost;
 use crate::peers::tls_transport::TlsTransport;
-use crate::problems::Problems;
 use crate::run::audit::AuditFile;
 use crate::run::power::PowerGauges;
 use crate::sign::chain_head::ChainHead;
@@ -140,12 +140,14 @@ async fn run(
         let help = "Audit events that could not be written";
         metrics.register_one("audit_lines_lost", help, audit.lost());
     }
-    let problems = Problems::default();
-    problems.set_source("log.level", config.log.level.clone().err());
+    let observer = Observer::new(&config, cluster.clone(), Arc::clone(&keyring), Arc::clone(&metrics));
+    metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
+    let faults = observer.faults.clone();
+    faults.set_source("log.level", config.log.level.clone().err());
     let monitor = Monitor::start(Facts::source(&cluster), &config.times);
-    let admin = Admin::new(&config, cluster.clone(), Arc::clone(&keyring), Arc::clone(&metrics), problems.clone());
+    let admin = Admin::new(Arc::clone(&observer));
     host.set(Arc::<Admin>::downgrade(&admin)).ok();
-    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), Arc::<Admin>::clone(&admin));
+    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), Some(Arc::clone(&observer)));
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         signer = %config.signer.listen,
@@ -166,22 +168,22 @@ async fn run(
     ));
     if let Some(source) = config.power.clone() {
         let gauges = PowerGauges::new(&metrics);
-        tasks.spawn(power::watch(source, power, gauges, problems.clone()));
+        tasks.spawn(power::watch(source, power, gauges, faults.clone()));
     }
     tasks.spawn(serve_ops(listeners.ops, ops, drain.ended()));
-    tasks.spawn(systemd::report_alive(monitor.clone(), problems.clone()));
-    tasks.spawn(keys.watch(problems.clone()));
+    tasks.spawn(systemd::report_alive(monitor.clone(), faults.clone()));
+    tasks.spawn(keys.watch(faults.clone()));
     let tls = certificate.as_ref().map(Certificate::acceptor).transpose()?;
     if let Some(certificate) = certificate {
         let (gauge, help) = (Gauge::default(), "Seconds until the HTTPS certificate ends");
         metrics.register_one("https_certificate_seconds_left", help, &gauge);
         let hangup = catch_hangup().map_err(|error| io_error("cannot catch signals", &error))?;
-        tasks.spawn(certificate.watch(hangup, problems.clone(), gauge));
+        tasks.spawn(certificate.watch(hangup, faults.clone(), gauge));
     }
-    tasks.spawn(admin::share_notes(Arc::clone(&admin)));
+    tasks.spawn(Arc::clone(&observer).share());
     tasks.spawn(admin::complete_invitations(Arc::clone(&admin)));
     tasks.spawn(admin::back_up_members(Arc::clone(&admin)));
-    let head = watch_chain(&admin, &mut tasks);
+    let head = watch_chain(&observer, &mut tasks);
     let ended = drain.ended();
     tasks.spawn(async move {
         if let Err(error) = admin::serve(listeners.admin, admin, ended).await {
@@ -216,22 +218,21 @@ async fn run(
 }
 
 /// Starts the tasks that ask the octez-node and send heartbeats. Returns the head that they keep current.
-fn watch_chain(admin: &Arc<Admin>, tasks: &mut JoinSet<()>) -> ChainHead {
-    let (config, cluster, witness) = (&admin.config, &admin.cluster, &admin.witness);
+fn watch_chain(observer: &Arc<Observer>, tasks: &mut JoinSet<()>) -> ChainHead {
+    let (config, cluster, witness) = (&observer.config, &observer.cluster, &observer.witness);
     let head = ChainHead::default();
-    witness.register(&admin.metrics, cluster.clone());
+    witness.register(&observer.metrics, cluster.clone());
     tasks.spawn(witness.clone().count(cluster.clone(), config.clone(), head.clone()));
-    tasks.spawn(admin::share_records(Arc::clone(admin)));
     tasks.spawn(witness.clone().read_cards(cluster.clone(), config.times.clone()));
     if let Some(node) = &config.octez_node {
-        let (metrics, problems) = (Arc::clone(&admin.metrics), admin.problems.clone());
-        let (times, interval) = (config.times.clone(), config.times.witness_interval);
-        tasks.spawn(head.clone().watch(node.clone(), interval, metrics, problems));
+        let (metrics, faults) = (Arc::clone(&observer.metrics), observer.faults.clone());
+        let times = config.times.clone();
+        tasks.spawn(head.clone().watch(node.clone(), times.clone(), metrics, faults));
         let mempool = (node.clone(), head.clone());
         tasks.spawn(witness.clone().watch(cluster.clone(), mempool, times));
     }
     if let Some(url) = config.heartbeat_url.clone() {
-        tasks.spawn(heartbeat_url::send(url, Arc::clone(admin)));
+        tasks.spawn(heartbeat_url::send(url, Arc::clone(observer)));
     }
     head
 }

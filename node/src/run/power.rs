@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use raft_store::hello::Power;
+use rules::member::Power;
 use tezos::typed::trim;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::{PowerSource, Ups};
 use crate::input;
+use crate::metrics::Faults;
 use crate::metrics::Metrics;
-use crate::problems::Problems;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ const FILE_BYTES_MAX: usize = 64;
 const SYSTEM: &str = "/sys/class/power_supply";
 
 /// Publishes the power supply of this machine. Runs until it is aborted.
-pub(super) async fn watch(source: PowerSource, power: watch::Sender<Power>, gauges: PowerGauges, problems: Problems) {
+pub(super) async fn watch(source: PowerSource, power: watch::Sender<Power>, gauges: PowerGauges, faults: Faults) {
     let mut last = None;
     let mut files = FileReader::default();
     loop {
@@ -46,7 +46,7 @@ pub(super) async fn watch(source: PowerSource, power: watch::Sender<Power>, gaug
         // The same answer twice, because a short dip is no reason for a transfer.
         if last.as_ref() == Some(&now) {
             publish(&now, &power, &gauges);
-            problems.set_source("power", now.as_ref().err().cloned());
+            faults.set_source("power", now.as_ref().err().cloned());
         }
         last = Some(now);
         sleep(INTERVAL).await;

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use tokio::time::interval;
 
+use crate::metrics::Faults;
 use crate::ops::health::Monitor;
-use crate::problems::Problems;
 
 /// The environment variable with the socket for reports.
 const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Reports that the node has started, and from then on that it is alive.
-pub(super) async fn report_alive(monitor: Monitor, problems: Problems) {
+pub(super) async fn report_alive(monitor: Monitor, faults: Faults) {
     report(&format!("READY=1\n{}", status("")));
     let limit = env::var("WATCHDOG_USEC").ok();
     let Some(limit) = limit.and_then(|limit| limit.parse().ok()) else {
@@ -29,8 +29,8 @@ pub(super) async fn report_alive(monitor: Monitor, problems: Problems) {
     loop {
         ticks.tick().await;
         if monitor.is_alive() {
-            let problems = problems.texts().join("; ");
-            report(&format!("WATCHDOG=1\n{}", status(&problems)));
+            let faults = faults.all().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+            report(&format!("WATCHDOG=1\n{}", status(&faults)));
         }
     }
 }

@@ -4,7 +4,6 @@
 //! head, the node signs as if it knew no octez-node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use rules::command::Refusal;
@@ -14,11 +13,10 @@ use tezos::{ChainId, Kind, Level, LevelRound};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::config::MINUTE;
-use crate::exit::ExitError;
+use crate::config::Times;
+use crate::metrics::Faults;
 use crate::metrics::Metrics;
 use crate::octez_node::OctezNode;
-use crate::problems::Problems;
 
 /// How far above the head a message may be. A synced octez-node is up to 90 seconds behind, which is 90
 /// levels on the fastest test networks.
@@ -33,23 +31,24 @@ const LEVELS_BETWEEN: u32 = 10;
 pub struct ChainHead(watch::Sender<Option<(ChainId, Level)>>);
 
 impl ChainHead {
-    /// Keeps asking an octez-node: at most once in `interval`, and once a minute on Mainnet. Runs until it is
+    /// Keeps asking an octez-node: at most once in a `witness_interval`, and once a minute on Mainnet. Runs until it is
     /// aborted.
-    pub async fn watch(self, node: OctezNode, interval: Duration, metrics: Arc<Metrics>, problems: Problems) {
+    pub async fn watch(self, node: OctezNode, times: Times, metrics: Arc<Metrics>, faults: Faults) {
+        let interval = times.witness_interval;
         let mut pause = interval;
         let level = Gauge::<i64>::default();
         let help = "Level of the chain's head, 0 if the octez-node does not respond or is behind";
         metrics.register_one("chain_head_level", help, &level);
         loop {
             let read = node.head().await;
-            problems.set_source("octez_node", read.as_ref().err().map(ExitError::problem));
+            faults.set_source("octez_node", read.as_ref().err().map(|error| error.what.clone()));
             let head = read.ok();
             level.set(head.map_or(0, |(_, level)| level.get().into()));
             let before = self.0.send_replace(head);
             let rise = head.zip(before).map_or(0, |((_, now), (_, then))| now.get().saturating_sub(then.get()));
             let next = pause.saturating_mul(LEVELS_BETWEEN).checked_div(rise);
             // It only doubles, because a short pause says little about the speed of the chain.
-            let longest = pause.saturating_mul(2).min(interval.saturating_mul(MINUTE));
+            let longest = pause.saturating_mul(2).min(times.minute());
             pause = next.map_or(interval, |next| next.clamp(interval, longest));
             sleep(pause).await;
         }

@@ -6,12 +6,13 @@ use raft_store::types::EntryId;
 use rules::command::Refusal;
 use rules::lost_cluster::StopOrder;
 use rules::state::State;
+use status::{Reason, Unsigned, UnsignedRequest};
 use tezos::message::SignableMessage;
 use tezos::{ChainId, Digest, Kind, LevelRound};
 use tokio::time::Instant;
 
 use super::sender::Sender;
-use crate::metrics::{Metrics, Unsigned, Via};
+use crate::metrics::{Metrics, Via};
 use crate::request::SignerRequest;
 use crate::request::reply::{Known, Refused, Reply};
 
@@ -107,33 +108,37 @@ impl<'request> RequestContext<'request> {
         }
     }
 
-    /// Counts the reply. Remembers it for the status if it is not a signature.
+    /// Counts the reply, and remembers for the status what a client of this node has got.
     pub(super) fn count(&self, reply: &Reply, via: Via, state: &State, metrics: &Metrics) {
         let (kind, took) = (self.request.label(), self.started.elapsed());
         metrics.count_reply(kind, reply, via, took);
         let key = self.request.key();
         let known = Known { enrolled: state.keys.get(&key), ..Known::default() };
-        let Some((_, reason, text)) = reply.unsigned(known) else {
-            return;
-        };
-        let refused = match reply {
-            Reply::Refused(refused) => Some(refused),
-            Reply::Signed { .. } | Reply::Proven { .. } | Reply::Failed(_) => None,
-        };
+        let unsigned = reply.unsigned(known);
         // The node that decides counts it.
-        if reason == "conflict" && via != Via::Leader {
+        if matches!(unsigned, Some((_, Reason::Conflict, _))) && via != Via::Leader {
             metrics.count_conflict(&key);
         }
-        metrics.remember(Unsigned {
-            reason,
-            kind,
-            key: known.enrolled.map(|_| key),
-            text,
-            sender: self.sender.to_string(),
-            consensus: refused.and_then(|refused| refused.consensus),
-            at: Instant::now(),
-            count: 1,
-        });
+        let Sender::Client(client) = self.sender else { return };
+        let Some((_, reason, text)) = unsigned else {
+            return metrics.recent.lock().signed(key, kind, took);
+        };
+        // A follower has not read the message. A level that is far too high would move the strip on the page.
+        let level = match SignableMessage::decode(key.curve(), self.request.bytes().to_vec()) {
+            _ if matches!(reason, Reason::AboveHead | Reason::TooFarAhead | Reason::ChainNotAllowed) => None,
+            Ok(SignableMessage::Consensus(message)) => Some(message.level_round().level),
+            Ok(SignableMessage::Operation(_)) | Err(_) => None,
+        };
+        let (enrolled, sender) = (known.enrolled.map(|_| key), client.to_string());
+        let unsigned = Unsigned {
+            last: UnsignedRequest { reason, kind: kind.to_owned(), key: enrolled, text, sender, count: 1, age_s: 0 },
+            asked: key,
+            generation: known.enrolled.map(|key| key.generation),
+            kind: Kind::ALL.iter().copied().find(|it| it.name() == kind),
+            in_a_row: 1,
+            levels: level.into_iter().collect(),
+        };
+        metrics.recent.lock().not_signed(kind, unsigned);
     }
 
     /// Logs the decision of `node`, or only the client if the leader has logged the decision.

@@ -231,7 +231,9 @@ impl SignPath {
                 let message = match decoded {
                     Ok(message) => message,
                     Err(error) => {
-                        let reason = error.to_string();
+                        let hint =
+                            if error.may_be_new() { "; new protocol? install a new version of Quorate" } else { "" };
+                        let reason = format!("{error}{hint}");
                         return Ok(context.refuse(Refusal::Malformed { reason }));
                     }
                 };

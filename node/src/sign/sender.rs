@@ -1,7 +1,5 @@
 //! The sender of a request, for the log and the status.
 
-use std::fmt;
-
 use crate::metrics::Via;
 use crate::request::ClientAddress;
 
@@ -42,15 +40,6 @@ impl Sender {
         match self {
             Self::Client(client) if client.is_known() => Some(client),
             Self::Client(_) | Self::Node(_) => None,
-        }
-    }
-}
-
-impl fmt::Display for Sender {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Client(client) => client.fmt(out),
-            Self::Node(node) => write!(out, "node {node}, whose status has the client"),
         }
     }
 }

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use raft_store::state_machine::StateRef;
 use rules::state::{EnrolledKey, KeyRole};
+use status::Baker;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Witness;
 use super::tally::{Count, Day, Tally};
 use crate::cluster::Cluster;
-use crate::config::{Config, MINUTE};
+use crate::config::Config;
 use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::Position;
 use crate::sign::chain_head::ChainHead;
@@ -26,6 +27,9 @@ const BLOCKS_MAX: usize = 20;
 
 /// How many minutes to wait before a large or refused request is repeated.
 const RETRY_MINUTES: u32 = 60;
+
+/// How many minutes pass between two questions about what changes only with the cycle.
+const RARE_MINUTES: u32 = 5;
 
 /// What the agreed state says about a key.
 struct Signed {
@@ -48,6 +52,8 @@ struct Answers {
     /// The minutes until a block may be searched for the delegate, and until the rights are requested again.
     block_in: u32,
     rights_in: u32,
+    /// The minutes until the keys of the baker and the voting period are requested again.
+    rare_in: u32,
 }
 
 /// The questions of one minute.
@@ -62,7 +68,7 @@ impl Witness {
     /// Updates the tallies while this node leads. Runs until it is aborted.
     pub(crate) async fn count(self, cluster: Cluster, config: Config, head: ChainHead) {
         let (started_s, node) = (cluster.now().as_secs(), config.octez_node.as_ref());
-        let minute = config.times.witness_interval.saturating_mul(MINUTE);
+        let minute = config.times.minute();
         let mut answers = BTreeMap::<PublicKeyHash, Answers>::new();
         let mut polled: Option<Instant> = None;
         let mut tick = interval(config.times.witness_interval.min(COUNT_INTERVAL));
@@ -191,12 +197,40 @@ impl Poll<'_> {
             (tally.delegate, answers.has_delegate) = (Some(delegate), true);
         }
         self.count_blocks(tally, signed, answers).await;
-        let Some(delegate) = tally.delegate else {
+        self.update_rare(tally, answers).await;
+        // The chain counts for the delegate, whichever key is active.
+        let Some(delegate) =
+            tally.delegate.filter(|_| tally.baker.as_ref().is_none_or(|it| it.signs_with(signed.hash)))
+        else {
+            tally.missed = None;
             return 0;
         };
         let missed = self.node.missed_levels(delegate).await;
         let new = missed.map_or(0, |levels| tally.set_missed(levels, self.now_s));
-        if was_silent { 0 } else { new }
+        let new = if was_silent { 0 } else { new };
+        tally.add_missing(new);
+        new
+    }
+
+    /// Asks for what rarely changes. While something is wrong, the operator should soon see that it is mended.
+    async fn update_rare(&self, tally: &mut Tally, answers: &mut Answers) {
+        let is_due = match &tally.baker {
+            Some(baker) => baker.is_deactivated || Some(baker.address) != tally.delegate,
+            None => tally.delegate.is_some(),
+        };
+        answers.rare_in = answers.rare_in.saturating_sub(1);
+        if answers.rare_in > 0 && !is_due {
+            return;
+        }
+        answers.rare_in = RARE_MINUTES;
+        if let Ok(adoption) = self.node.adoption(self.position.level).await {
+            tally.adoption = adoption;
+        }
+        if let Some(address) = tally.delegate {
+            let keys = self.node.keys_of(address).await.ok().or_else(|| tally.baker.take().map(|it| it.keys));
+            let is_deactivated = self.node.is_deactivated(address).await.unwrap_or(false);
+            tally.baker = Some(Baker { address, keys: keys.unwrap_or_default(), is_deactivated });
+        }
     }
 
     /// Finds the baker that a key signs for: the one in `node.toml`, the key itself, or the one that a block names.

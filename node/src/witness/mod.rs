@@ -19,7 +19,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rules::state::{EnrolledKey, State};
 use serde::{Deserialize, Serialize};
-use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
+use status::Finding;
+use tezos::PublicKeyHash;
 
 pub(crate) use tally::Tally;
 pub use watching::Mempool;
@@ -42,28 +43,6 @@ struct Inner {
 pub(crate) struct Records {
     pub(crate) findings: BTreeMap<PublicKeyHash, Finding>,
     pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
-}
-
-/// An attestation or preattestation that another signer has signed. Anyone can verify it with the public key.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Finding {
-    /// Its chain.
-    pub chain: ChainId,
-    /// Its level.
-    pub level: Level,
-    /// Its round.
-    pub round: Round,
-    /// The signed bytes, in hexadecimal.
-    pub bytes: String,
-    /// Their signature.
-    pub signature: Signature,
-    /// When it was found, in seconds since 1970.
-    pub at_s: u64,
-    /// The generation that the key has after it was disabled for this.
-    pub generation: u64,
-    /// The address of the node of another cluster that has shown it; `None` if the chain has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shown_by: Option<String>,
 }
 
 impl Witness {

@@ -2,6 +2,7 @@
 
 use raft_store::state_machine::GRANTED_LEVELS_MAX;
 use serde::{Deserialize, Serialize};
+use status::Baker;
 use tezos::{ChainId, Level, PublicKeyHash};
 
 /// The counts of one key on one chain. It says up to which level it has counted, so the next leader can
@@ -31,6 +32,23 @@ pub(crate) struct Tally {
     pub(crate) denunciations: u32,
     /// The delegate has missed an attestation after this time, in seconds since 1970.
     pub(crate) missed_after_s: u64,
+    /// The misses while the key signs.
+    #[serde(default)]
+    pub(crate) missing: Missing,
+    /// More about the delegate.
+    pub(crate) baker: Option<Baker>,
+    /// The protocol that the chain is adopting, and its first level.
+    pub(crate) adoption: Option<(String, Level)>,
+}
+
+/// The attestations that were missed since a key last worked well.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Missing {
+    pub(crate) count: u32,
+    /// The number of attestations when the last one was missed.
+    attested: u32,
+    /// The minutes since then.
+    minutes: u32,
 }
 
 /// The time that the counts are for. The chain counts by cycles, which take a day on Mainnet.
@@ -99,6 +117,9 @@ impl Tally {
             missed: None,
             denunciations: 0,
             missed_after_s: 0,
+            missing: Missing::default(),
+            baker: None,
+            adoption: None,
         }
     }
 
@@ -151,6 +172,19 @@ impl Tally {
         }
         levels.saturating_sub(before.levels)
     }
+
+    /// Takes the misses of one more minute.
+    pub(super) fn add_missing(&mut self, new: u32) {
+        let (before, attested) = (self.missing, self.attestations.count);
+        let signed = attested.abs_diff(before.attested);
+        self.missing = match new {
+            // A small baker has few turns, so a minute without a miss says little.
+            0 if signed < 5 && before.minutes < 5 => Missing { minutes: before.minutes.saturating_add(1), ..before },
+            // All is well, or the baker is off, which is another problem.
+            _ if new == 0 || new >= 3 && signed == 0 => Missing { attested, ..Missing::default() },
+            _ => Missing { count: before.count.saturating_add(new), attested, minutes: 0 },
+        };
+    }
 }
 
 #[cfg(test)]
@@ -196,6 +230,17 @@ mod tests {
         tally.attestations.add(&levels(90..99));
         tally.set_time(DAY_S + 131);
         assert_eq!((tally.day, tally.attestations.count), (Day::Date(1), 0));
+    }
+
+    #[test]
+    fn misses_add_up_while_the_key_signs() {
+        let mut tally = Tally::new(ChainId::MAINNET, 0, false);
+        let minutes = [(10, 10, 10), (10, 8, 18), (10, 0, 0), (1, 1, 1), (1, 0, 1), (0, 1, 2), (0, 10, 0), (4, 6, 6)];
+        for (signed, missed, missing) in minutes {
+            tally.attestations.count += signed;
+            tally.add_missing(missed);
+            assert_eq!(tally.missing.count, missing, "{signed} signed, {missed} missed");
+        }
     }
 
     #[test]

@@ -15,18 +15,19 @@ use rules::state::EnrolledKey;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{Finding, Witness, rule};
+use super::{Witness, rule};
 use crate::cluster::{Cluster, after, proven};
-use crate::config::{MINUTE, Times};
+use crate::config::{INTERVALS_A_MINUTE, Times};
 use crate::octez_node::OctezNode;
 use crate::octez_node::mempool::Pending;
 use crate::sign::chain_head::ChainHead;
+use status::Finding;
 
 /// After this number of looks without its own last preattestation, the cluster would not see another one.
 const UNSEEN_MAX: u32 = 10;
 
 /// After this number of intervals, every synced head is newer than the start of the watch.
-const HEAD_AGE_MAX: u32 = 3 * MINUTE;
+const HEAD_AGE_MAX: u32 = 3 * INTERVALS_A_MINUTE;
 
 /// The time of a block has whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
@@ -56,11 +57,11 @@ impl Mempool for (OctezNode, ChainHead) {
     }
 
     async fn head(&self) -> Result<(Level, Duration), String> {
-        self.0.head_and_age().await.map_err(|error| error.problem())
+        self.0.head_and_age().await.map_err(|error| error.what)
     }
 
     async fn preattestations(&self, key: PublicKeyHash) -> Result<Vec<Pending>, String> {
-        self.0.pending(key).await.map_err(|error| error.problem())
+        self.0.pending(key).await.map_err(|error| error.what)
     }
 }
 
@@ -240,8 +241,8 @@ impl Watched {
         let signs = std::mem::replace(&mut self.watermark, now) != now && has_granted;
         self.intervals = self.intervals.saturating_add(1);
         self.still = if signs { 0 } else { self.still.saturating_add(1) };
-        if signs || self.still > 60 * MINUTE {
-            if self.intervals < MINUTE {
+        if signs || self.still > 60 * INTERVALS_A_MINUTE {
+            if self.intervals < INTERVALS_A_MINUTE {
                 return None;
             }
             self.intervals = 0;

@@ -7,8 +7,8 @@ use std::path::Path;
 use super::{DataDirError, PeriodicWriter};
 use crate::codec;
 use crate::database::{Log, StoreError};
-use crate::hello::DiskHealth;
 use crate::rollback_guard::RollbackGuard;
+use rules::member::DiskHealth;
 
 /// The files of a data directory, while a process uses them: a [`Directory`](super::directory) or a
 /// [`MemoryDisk`](crate::memory::MemoryDisk). No other process can use them until this is dropped.

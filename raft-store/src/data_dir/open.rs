@@ -18,6 +18,11 @@ use crate::types::covers;
 use crate::{codec, disk};
 
 impl DataDir {
+    /// Returns whether the node in a directory is in a cluster, only to give advice. It changes and locks nothing.
+    pub fn cluster_at(path: &Path) -> Option<ClusterState> {
+        Some(Identity::decode(&Zeroizing::new(fs::read(path.join(IDENTITY)).ok()?)).ok()?.cluster)
+    }
+
     /// Opens the data directory of a node: locks it, checks and syncs every small file, and counts
     /// this start. `mirror` is a copy of the rollback guard on another volume
     /// (`rollback_guard_file` in the configuration).

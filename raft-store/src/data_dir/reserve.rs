@@ -7,7 +7,7 @@ use std::{fs, io, path::Path};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::hello::DiskHealth;
+use rules::member::DiskHealth;
 
 /// The size of the file. The next files of RocksDB fit into it.
 const BYTES: u64 = 64 << 20;
@@ -15,12 +15,17 @@ const BYTES: u64 = 64 << 20;
 const FULL: u64 = 2 * BYTES;
 /// A disk with less free space than this is almost full, which is a warning.
 const ALMOST_FULL: u64 = 1 << 30;
+/// So is one that has room for fewer files.
+const FEW_INODES: u64 = 100;
 
 /// Checks the disk, and deletes the file `path` if the disk is full. Creates it when there is enough
 /// space again.
 pub(super) fn update(path: &Path) -> io::Result<DiskHealth> {
     let stat = statvfs(path.parent().unwrap_or(path))?;
-    Ok(update_for(path, stat.f_bavail.saturating_mul(stat.f_frsize)))
+    let health = update_for(path, stat.f_bavail.saturating_mul(stat.f_frsize));
+    // Some file systems have no fixed number of inodes.
+    let lacks_inodes = stat.f_files > 0 && stat.f_favail < FEW_INODES;
+    Ok(if lacks_inodes && health == DiskHealth::Healthy { DiskHealth::AlmostFull } else { health })
 }
 
 fn update_for(path: &Path, free: u64) -> DiskHealth {

@@ -13,10 +13,10 @@ use crate::data_dir::create::fill;
 use crate::data_dir::files::Files;
 use crate::data_dir::{DataDir, DataDirError, IDENTITY, PeriodicWriter};
 use crate::database::{Log, StoreError};
-use crate::hello::DiskHealth;
 use crate::identity::{ClusterState, NodeKey};
 use crate::rollback_guard::{INTERVAL, RollbackGuard};
 use crate::runtime;
+use rules::member::DiskHealth;
 
 /// The files for one start of a node.
 #[derive(Debug)]

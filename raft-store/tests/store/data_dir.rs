@@ -11,9 +11,10 @@ use std::time::Duration;
 use openraft::storage::RaftLogStorage as _;
 use raft_store::audit::Auditor;
 use raft_store::data_dir::{DataDir, DataDirError};
-use raft_store::hello::{DiskHealth, Hello, PeerCheckError, Power};
+use raft_store::hello::{Hello, PeerCheckError};
 use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::rollback_guard::{RollbackError, RollbackGuard};
+use rules::member::{DiskHealth, Power};
 use rules::member::{Fingerprint, Member};
 
 use crate::entries::{append, id, vote};

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_store::hello::{Boot, DiskHealth, Hello, PeerCheckError, PeerRecord, Power};
+use raft_store::hello::{Boot, Hello, PeerCheckError, PeerRecord};
 use raft_store::types::{LogId, Vote};
 use rules::member::Fingerprint;
+use rules::member::{DiskHealth, Power};
 
 fn id(term: u64, index: u64) -> LogId {
     LogId { leader_id: term.into(), index }

@@ -4,8 +4,9 @@ use cli::dev::config::Plan;
 use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
-use node::admin::{KeyPolicyReport, Status};
+use node::admin::KeyPolicyReport;
 use node::config::PasswordSource;
+use status::Status;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use super::chain::Chain;

@@ -46,6 +46,14 @@ pub(super) struct Facts {
     /// The one delegate, and its consensus key.
     pub(super) baker: Option<(PublicKeyHash, PublicKeyHash)>,
     pub(super) missed: u32,
+    pub(super) is_deactivated: bool,
+    /// The active key of the delegate, and one that is pending. Without them, the octez-node does not say.
+    pub(super) keys: Option<(PublicKeyHash, Option<PublicKeyHash>)>,
+    /// The protocol that is adopted.
+    pub(super) adoption: Option<&'static str>,
+    pub(super) has_empty_blocks: bool,
+    /// The body of the answer to a heartbeat.
+    pub(super) pong: &'static str,
     pub(super) denunciations: usize,
     /// The levels of the baker's blocks, unless the access list hides them.
     pub(super) rights: Option<Vec<u32>>,
@@ -156,7 +164,7 @@ impl Facts {
         let is_delegate = |key: &str| self.baker.is_some_and(|(own, _)| own.to_string() == key);
         let value = match (self.fault, parts.as_slice()) {
             (_, ["ping", "refused"]) => return (404, String::new()),
-            (_, ["ping", _]) => json!({}),
+            (_, ["ping", _]) => return (200, self.pong.to_owned()),
             (Fault::Restarts, _) => return (503, String::new()),
             (Fault::Floods, _) => json!({ "validated": ["0".repeat(10_000_000)] }),
             (Fault::NoJson, _) => return (200, "<html>".to_owned()),
@@ -175,6 +183,17 @@ impl Facts {
             (_, [.., key, "denunciations"]) if is_delegate(key) => {
                 vec![json!({ "misbehaviour": { "kind": "block" } }); self.denunciations].into()
             }
+            (_, [.., key, "deactivated"]) if is_delegate(key) => self.is_deactivated.into(),
+            (_, [.., "consensus_key"]) if let Some((active, pending)) = self.keys => {
+                let pendings = Vec::from_iter(pending.map(|key| json!({ "cycle": 9, "pkh": key })));
+                json!({ "active": { "pkh": active }, "pendings": pendings })
+            }
+            (_, [.., "votes", "current_period"]) => {
+                let kind = if self.adoption.is_some() { "adoption" } else { "proposal" };
+                json!({ "voting_period": { "index": 180, "kind": kind, "start_position": 0 }, "position": 7, "remaining": 14 * CYCLE })
+            }
+            (_, [.., "votes", "current_proposal"]) => json!(self.adoption),
+            (_, [.., "operations", "0"]) if self.has_empty_blocks => json!([]),
             (_, [.., "baking_rights"]) => match &self.rights {
                 Some(levels) => levels.iter().map(|level| json!({ "level": level })).collect(),
                 None => return (401, String::new()),

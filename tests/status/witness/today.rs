@@ -81,7 +81,7 @@ impl Bakery {
 
     /// Waits until a node names this reason, and checks that two minutes have no heartbeat.
     async fn is_silent(&self, id: u64, reason: &str) {
-        let says = |status: &node::admin::Status| {
+        let says = |status: &status::Status| {
             let text = status.not_baking.as_ref();
             text.is_some_and(|text| text.contains(reason))
         };

@@ -49,6 +49,12 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
+    /// Returns whether a later protocol could have such a message. The others are known, and never signed.
+    pub const fn may_be_new(&self) -> bool {
+        let is_old = matches!(self, Self::Magic { magic: 1 | 2 | 4 | 5, .. });
+        !is_old && !matches!(self, Self::Empty | Self::OperationRefused { .. } | Self::NotAlone { .. })
+    }
+
     pub(super) fn field(field: &'static str, at: usize, problem: impl Into<String>) -> Self {
         Self::Field { field, at, problem: problem.into() }
     }

@@ -28,6 +28,16 @@ use reader::Reader;
 /// The protocols whose layouts this version knows. `docs/dev/messages.md` has the details.
 pub const PROTOCOLS: &str = "023 Seoul, 024 Tallinn and 025 Ushuaia";
 
+/// Returns whether the protocol with this hash is one of [`PROTOCOLS`].
+pub fn is_known_protocol(hash: &str) -> bool {
+    [
+        "PtSeouLouXkxhg39oWzjxDWaCydNfR3RxCUrNe4Q9Ro8BTehcbh",
+        "PtTALLiNtPec7mE7yY4m3k26J8Qukef3E3ehzhfXgFZKGtDdAXu",
+        "PsUshuai9QapM5TGj1JpuVGkdxz5GykdnEvS6Rh8SUVrARvZLCY",
+    ]
+    .contains(&hash)
+}
+
 coded_enum! {
     /// The kind of a consensus message. A key has a high watermark for each kind.
     pub enum Kind as "kind" known "block, preattestation, attestation" {

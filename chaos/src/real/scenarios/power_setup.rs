@@ -103,7 +103,7 @@ async fn init_again(context: &mut ScenarioContext, said: Option<String>) -> Resu
     }
     context.world()?.write_key_files(1)?;
     context.world_mut()?.start(&[1])?;
-    let line = context.world_mut()?.first_status(1).await?.member;
+    let line = context.world_mut()?.first_status(1).await?.facts.member;
     context.world_mut()?.kill(&[1])?;
     match said {
         Some(said) if said != line => {

@@ -85,7 +85,7 @@ async fn at_rest(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 async fn addresses(context: &ScenarioContext, third: u64, pair: [u64; 2]) -> Result<Vec<String>, String> {
     let world = context.world().map_err(|error| error.to_string())?;
     let status = world.status(third).await;
-    let nodes = status.map_err(|error| error.to_string())?.nodes.into_iter();
+    let nodes = status.map_err(|error| error.to_string())?.facts.nodes.into_iter();
     let of_pair = nodes.filter(|node| pair.contains(&node.id));
     Ok(of_pair.map(|node| node.address).collect())
 }

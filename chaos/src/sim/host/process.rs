@@ -13,8 +13,8 @@ use node::sign::SignPath;
 use node::sign::chain_head::ChainHead;
 use node::witness::Witness;
 use raft_store::audit::AuditSink;
-use raft_store::hello::Power;
 use raft_store::runtime;
+use rules::member::Power;
 use tokio::sync::watch;
 
 use super::{Host, Membership, Running};

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
 use node::http_client::{self, describe};
+use node::request::reply::UNKNOWN_KEY_MARK;
 use reqwest::Url;
+use status::Cost;
 use tezos::PublicKeyHash;
 
-use super::findings::{Cost, Findings};
+use super::findings::{Findings, found};
 use crate::commands::key::old_signer::NO_KEY;
 use crate::commands::key::secret_input;
 use crate::local::wallets::Wallet;
@@ -21,21 +23,26 @@ pub(super) async fn look(findings: &mut Findings, typed: &str) -> Result<(), Exi
         ExitError::new(Exit::Config, "this is no address of a signer; write one such as http://127.0.0.1:6732")
     })?;
     let shown = url.origin().ascii_serialization();
+    let none = |why: String| found(Cost::Now, format!("Your baker gets no signatures: {why}"));
     let problem = match get(&format!("{base}/keys/{NO_KEY}")).await {
-        Err(error) => Some(format!(
-            "Your baker gets no signatures: nothing answers at {shown} ({error}). Run:\n  systemctl restart haproxy\nIf you have no cluster yet, run `quorate setup` on its first machine."
+        Err(error) => Some(none(format!("nothing answers at {shown} ({error})")).run(
+            "If you have no cluster yet, run `quorate setup` on its first machine. Otherwise run",
+            "systemctl restart haproxy",
         )),
-        Ok((502..=504, _)) => Some(format!(
-            "Your baker gets no signatures: {shown} reaches no node that is ready.\nOn a node, run:\n  quorate check"
-        )),
-        Ok((_, body)) if body.contains("`quorate key") => None,
-        Ok((_, body)) => Some(format!(
-            "{shown} does not answer as Quorate does: {:?}\nIf that is your old signer, stop it for good, then run:\n  systemctl restart haproxy",
-            body.chars().take(200).collect::<String>()
-        )),
+        Ok((502..=504, _)) => {
+            Some(none(format!("{shown} reaches no node that is ready")).run("On a node, run", "quorate check"))
+        }
+        Ok((_, body)) if body.contains(UNKNOWN_KEY_MARK) => None,
+        Ok((_, body)) => Some(
+            found(
+                Cost::Now,
+                format!("{shown} does not answer as Quorate does: {:?}", body.chars().take(200).collect::<String>()),
+            )
+            .run("If that is your old signer, stop it for good, then run", "systemctl restart haproxy"),
+        ),
     };
     let answers = problem.is_none();
-    findings.add("Quorate answers at this address", Cost::RewardsNow, problem);
+    findings.add("Quorate answers at this address", problem);
     if answers {
         findings.title = Some(format!("Quorate answers at {shown}. `quorate check` on a node says more."));
         keys(findings, base, given).await;
@@ -57,23 +64,28 @@ async fn keys(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>)
                 asked.insert(key);
                 users.insert(wallet.0.clone());
             } else if is_enrolled(key).await {
-                elsewhere.push(format!(
-                    "{} signs with {key} in another way.\nIf a baker uses it, you can get slashed. Keep a copy offline, and run as its user:\n  octez-client import secret key {name:?} {base}/{key} --force",
-                    wallet.0.display()
-                ));
+                elsewhere.push(
+                    found(Cost::Stake, format!("{} signs with {key} in another way", wallet.0.display())).run(
+                        "If a baker uses it, you can get slashed. Keep a copy offline, and run as its user",
+                        format!("octez-client import secret key {name:?} {base}/{key} --force"),
+                    ),
+                );
             }
         }
     }
-    findings.add("no wallet here bypasses Quorate", Cost::Stake, elsewhere);
+    findings.add("no wallet here bypasses Quorate", elsewhere);
     request_keys(findings, base, users.into_iter().map(Wallet)).await;
     let mut unknown = Vec::new();
     for key in &asked {
         if !is_enrolled(*key).await {
-            unknown.push(format!("Your baker asks for {key}, which is not enrolled. On a node, run:\n  quorate check"));
+            unknown.push(
+                found(Cost::Now, format!("Your baker asks for {key}, which is not enrolled"))
+                    .run("On a node, run", "quorate check"),
+            );
         }
     }
     if !asked.is_empty() {
-        findings.add("the keys that your baker asks for are enrolled", Cost::RewardsNow, unknown);
+        findings.add("the keys that your baker asks for are enrolled", unknown);
     }
 }
 
@@ -86,13 +98,14 @@ async fn request_keys(findings: &mut Findings, base: &str, wallets: impl Iterato
     let problems = wallets.filter_map(|wallet| {
         let text = wallet.text("secret_keys").unwrap_or_default();
         let mut aliases = wallet.aliases().into_iter();
-        let signs = aliases.any(|alias| listed.contains(&alias.value.to_string()) && secret_input::has(&text, &alias.name));
-        (!signs).then(|| format!(
-            "Your baker gets no signatures: {} has none of the keys that may ask for them.\nCreate one there with `octez-client gen keys`, without a password. On a node, run for each key:\n  quorate key edit KEY --authorized-key PUBLIC_KEY",
-            wallet.0.display()
-        ))
+        let signs =
+            aliases.any(|alias| listed.contains(&alias.value.to_string()) && secret_input::has(&text, &alias.name));
+        let what =
+            format!("Your baker gets no signatures: {} has none of the keys that may ask for them", wallet.0.display());
+        let next = "Create one there with `octez-client gen keys`, without a password. On a node, run for each key";
+        (!signs).then(|| found(Cost::Now, what).run(next, "quorate key edit KEY --authorized-key PUBLIC_KEY"))
     });
-    findings.add("no wallet here lacks a key to sign its requests", Cost::RewardsNow, problems);
+    findings.add("no wallet here lacks a key to sign its requests", problems);
 }
 
 /// Splits off the key with which the address in a wallet ends.

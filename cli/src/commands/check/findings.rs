@@ -2,32 +2,28 @@
 
 use node::exit::ExitError;
 use node::input::without_secrets;
+use status::{Code, Cost, Problem, numbered};
 
 use crate::local::output::line;
 
-/// What a problem costs. The first is the most expensive.
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Cost {
-    Stake,
-    RewardsNow,
-    /// After the next failure, restart or cycle.
-    RewardsLater,
-    Little,
+/// Creates a problem that only this command can see.
+pub(super) fn found(cost: Cost, what: impl Into<String>) -> Problem {
+    Problem::new(Code::Other, cost, what)
 }
 
 #[derive(Default)]
 pub(super) struct Findings {
     /// The first line.
     pub(super) title: Option<String>,
-    problems: Vec<(Cost, String)>,
+    problems: Vec<Problem>,
     fine: Vec<&'static str>,
 }
 
 impl Findings {
     /// Notes the problems of one thing. If there are none, `fine` is true of it.
-    pub(super) fn add(&mut self, fine: &'static str, cost: Cost, problems: impl IntoIterator<Item = String>) {
+    pub(super) fn add(&mut self, fine: &'static str, problems: impl IntoIterator<Item = Problem>) {
         let before = self.problems.len();
-        self.problems.extend(problems.into_iter().map(|problem| (cost, problem)));
+        self.problems.extend(problems);
         if self.problems.len() == before {
             self.fine.push(fine);
         }
@@ -35,28 +31,14 @@ impl Findings {
 
     /// Prints them. A problem is an error, which has nothing more to say.
     pub(super) fn print(mut self, all: bool) -> Result<(), ExitError> {
-        self.title.iter().for_each(|title| line(&format!("{}\n", sentence(title))));
-        self.problems.sort_by_key(|(cost, _)| *cost);
-        for (number, (_, problem)) in (1..).zip(&self.problems) {
-            line(&format!("{number}. {}\n", sentence(problem).replace('\n', "\n   ")));
-        }
+        self.problems.sort_by_key(|problem| (problem.cost, problem.code));
+        let title = self.title.map(|title| format!("{title}\n\n")).unwrap_or_default();
         let other = if self.problems.is_empty() { "" } else { " other" };
-        match self.fine.len() {
-            count @ 2.. if !all => line(&format!("{count}{other} things are fine. `quorate check --all` lists them.")),
-            _ => self.fine.iter().for_each(|fine| line(&format!("fine: {fine}"))),
-        }
-        self.problems.is_empty().then_some(()).ok_or_else(|| ExitError::failed(""))
+        let fine = match self.fine.len() {
+            count @ 2.. if !all => format!("{count}{other} things are fine. `quorate check --all` lists them."),
+            _ => self.fine.iter().map(|fine| format!("fine: {fine}")).collect::<Vec<_>>().join("\n"),
+        };
+        line(without_secrets(&format!("{title}{}{fine}", numbered(&self.problems))).trim_end());
+        self.problems.iter().all(|it| it.cost == Cost::Nothing).then_some(()).ok_or_else(|| ExitError::failed(""))
     }
-}
-
-/// Begins a message of the node with a capital, unless it begins with a name.
-fn sentence(text: &str) -> String {
-    let mut text = without_secrets(text);
-    let is_word = ["a ", "another ", "no ", "node ", "ready ", "the ", "this ", "your "]
-        .iter()
-        .any(|word| text.starts_with(word));
-    if let Some(first) = text.get_mut(..1).filter(|_| is_word) {
-        first.make_ascii_uppercase();
-    }
-    text
 }

@@ -1,44 +1,87 @@
 //! The checks of this machine. They need no running node.
 
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+use std::os::unix::net::UnixStream;
 use std::panic::resume_unwind;
 use std::{fs, thread};
 
-use node::admin::Status;
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::exit::ExitError;
 use node::keys::{Keyring, credential};
+use raft_store::data_dir::DataDir;
+use raft_store::identity::ClusterState;
+use status::{Cost, Problem, Status};
 
-use super::findings::{Cost, Findings};
-use crate::local::machine::{Machine, run, systemctl};
+use super::findings::{Findings, found};
+use crate::local::machine::{Machine, NEVER_RETURNS, run, systemctl};
 use crate::local::user;
 
 /// Returns the status of the node, if it runs.
 pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<Status> {
-    let no_start = |error: ExitError| format!("This node cannot start as it is set up:\n{error}");
-    let invalid = run(&mut machine.quorate("config check")).err().map(no_start);
-    findings.add("the configuration is valid, and the disk keeps what is written", Cost::RewardsLater, invalid);
+    let invalid = run(&mut machine.quorate("config check")).err();
+    let is_valid = invalid.is_none();
+    let invalid = invalid.map(|error| found(Cost::Later, "This node cannot start as it is set up").next(error.what));
+    findings.add("the configuration is valid, and the disk keeps what is written", invalid);
     let config = machine.config().ok()?;
     let status = machine.status().await;
-    findings.add("this node runs", Cost::RewardsNow, status.as_ref().err().map(|error| off(machine, &config, error)));
+    if let Some(problem) = status.is_err().then(|| retired(&config)).flatten() {
+        // Any other advice would keep this node going.
+        findings.add("", [problem]);
+        return None;
+    }
 
     credential::load(&config.keystores);
     // Only this thread becomes the user of the node.
     let opened = thread::scope(|scope| scope.spawn(|| open_secrets(&config)).join());
     let unreadable = opened.unwrap_or_else(|panic| resume_unwind(panic)).err();
-    let unreadable = unreadable.map(|error| format!("After a restart, this node cannot sign:\n{error}"));
-    findings.add("the node can read its passwords, PINs and key files", Cost::RewardsLater, unreadable);
+    let is_set_up = is_valid && unreadable.is_none();
+    findings.add("this node runs", status.as_ref().err().map(|error| off(machine, &config, error, is_set_up)));
+    let unreadable =
+        unreadable.map(|error| found(Cost::Later, "After a restart, this node cannot sign").next(error.what));
+    findings.add("the node can read its passwords, PINs and key files", unreadable);
     if machine.is_service() {
         service(findings);
     }
     status.ok()
 }
 
-fn off(machine: &Machine, config: &Config, error: &ExitError) -> String {
-    if !error.what.starts_with("no node runs") {
-        return error.what.clone();
+/// Says what to do with a machine whose node was removed from its cluster.
+fn retired(config: &Config) -> Option<Problem> {
+    let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
+    let has_files = |dir: &&std::path::Path| fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some());
+    let files: Vec<_> = dirs.filter(has_files).map(|dir| format!("{:?}/tz*", dir.display().to_string())).collect();
+    let problem = found(Cost::Now, "This node was removed from its cluster, and can never return");
+    (DataDir::cluster_at(&config.data_dir)? == ClusterState::Removed).then(|| match files.is_empty() {
+        true => problem.next("Leave it off. It has no key files."),
+        false => problem.run(
+            "It still has your secret keys. If `quorate key check` succeeds on a node that works, erase them here",
+            format!("shred -u {}", files.join(" ")),
+        ),
+    })
+}
+
+/// Finds out why the node does not answer. Unless it `is_set_up` correctly, that may be why it has ended.
+fn off(machine: &Machine, config: &Config, error: &ExitError, is_set_up: bool) -> Problem {
+    let problem = |what: String| found(Cost::Now, what);
+    if UnixStream::connect(config.admin_socket()).is_ok() {
+        return problem(error.what.clone());
     }
     if !machine.has_node() {
-        return "This machine has no node. If it is your first, run `quorate setup`.\nOtherwise run `quorate invite` on a node that works.".to_owned();
+        let next =
+            "If you have a cluster, run `quorate invite` on a node that works. If this is your first machine, run";
+        return problem("This machine has no node".to_owned()).run(next, "quorate setup");
+    }
+    let old = config.peers_listen.ip();
+    if UdpSocket::bind((old, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+        let what = format!("This machine has a new address, and its node still waits for {old}");
+        return problem(what).run("If the network is up, run", "quorate setup");
+    }
+    let (why, exit) = machine.why_off();
+    if is_set_up && NEVER_RETURNS.contains(&exit) {
+        let next = "If no node can start, switch all others off permanently, then run `quorate setup --backup FILE` on one machine only.\n\
+                    Otherwise, replace it with this or another machine. On a node that works, run";
+        return problem(format!("This node cannot start: {why}")).run(next, "quorate invite");
     }
     let (since, start) = match machine.is_service() {
         true => (
@@ -48,20 +91,14 @@ fn off(machine: &Machine, config: &Config, error: &ExitError) -> String {
         false => (None, "quorate node"),
     };
     let since = since.filter(|time| !time.is_empty()).map(|time| format!(" since {time}")).unwrap_or_default();
-    let why = machine.why_off();
-    if why.contains("quorate init --again") || why.contains("leave it stopped") {
-        return format!(
-            "This node cannot start: {why}\nTo replace it with this or another machine, run on a node that works:\n  quorate invite\nIf no node can start, switch all others off permanently, then run on one machine only:\n  quorate setup --backup FILE"
-        );
-    }
-    let is_full =
-        rustix::fs::statvfs(&config.data_dir).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < 1 << 28);
-    let next = match is_full {
-        true => "Its disk is full. Make room, then run",
-        false if why.contains("No space left") || why.contains("is full") => "Now it has room. Run",
-        false => "To start it, run",
+    let next = match rustix::fs::statvfs(&config.data_dir) {
+        Ok(disk) if disk.f_bavail.saturating_mul(disk.f_frsize) < 1 << 28 => "Its disk is full. Make room, then run",
+        Ok(disk) if disk.f_files > 0 && disk.f_favail < 32 => {
+            "Its disk has no inodes left; see `df -i`. Delete files of other programs, then run"
+        }
+        Ok(_) | Err(_) => "To start it, run",
     };
-    format!("This node is off{since}: {why}.\n{next}:\n  {start}")
+    problem(format!("This node is off{since}: {why}")).run(next, start)
 }
 
 fn open_secrets(config: &Config) -> Result<(), ExitError> {
@@ -82,23 +119,28 @@ fn open_secrets(config: &Config) -> Result<(), ExitError> {
 
 fn service(findings: &mut Findings) {
     for (fine, cost, unit, effect) in [
-        ("the node starts with the machine", Cost::RewardsLater, "quorate", "This node stays off after a reboot"),
+        ("the node starts with the machine", Cost::Later, "quorate", "This node stays off after a reboot"),
         ("a timer makes backups", Cost::Little, "quorate-backup.timer", "This node makes no backups"),
     ] {
         let off = systemctl(&format!("is-enabled {unit}")).err();
-        findings.add(fine, cost, off.map(|_| format!("{effect}. Run:\n  systemctl enable --now {unit}")));
+        findings.add(fine, off.map(|_| found(cost, effect).run("Run", format!("systemctl enable --now {unit}"))));
     }
     let limits = [("LimitMEMLOCK", 64 << 20), ("LimitNOFILE", 16_384), ("MemoryMax", 256 << 20)];
     let low = limits.into_iter().filter_map(|(limit, least)| {
         let value: u64 = systemctl(&format!("show --value -p {limit} quorate")).ok()?.parse().ok()?;
-        (value < least).then(|| format!("This node may stop under load. Set {limit}={least} or more, with:\n  systemctl edit quorate; systemctl restart quorate"))
+        let problem = found(Cost::Later, "This node may stop under load");
+        (value < least).then(|| {
+            problem
+                .run(format!("Set {limit}={least} or more, with"), "systemctl edit quorate; systemctl restart quorate")
+        })
     });
-    findings.add("the service has enough memory and files", Cost::RewardsLater, low);
+    findings.add("the service has enough memory and files", low);
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut signers = processes.filter_map(|process| {
         let name = fs::read_to_string(process.path().join("comm")).ok()?;
         let name = ["octez-signer", "tezos-signer", "signatory"].into_iter().find(|signer| *signer == name.trim())?;
-        Some(format!("{name} runs on this machine. If it signs with your key, you get slashed. Run:\n  systemctl disable --now {name}"))
+        let problem = found(Cost::Stake, format!("{name} runs on this machine"));
+        Some(problem.run("If it signs with your key, you get slashed. Run", format!("systemctl disable --now {name}")))
     });
-    findings.add("no other signer runs on this machine", Cost::Stake, signers.next());
+    findings.add("no other signer runs on this machine", signers.next());
 }

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use node::admin::{NodeReport, Status};
 use node::cluster::MemberSpec;
 use node::config::Config;
 use node::exit::{Exit, ExitError};
@@ -16,6 +15,9 @@ use node::ops::load_balancers;
 use rules::command::OperatorCommand;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
+use status::NodeReport;
+use status::Status;
+use status::{Silence, unknown_to};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::key::check;
@@ -47,7 +49,7 @@ pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: boo
     let config = Config::load(file)?;
     with_node(file, async |node| {
         let status = node.status().await?;
-        let leave = leave.iter().map(|text| status.find(text));
+        let leave = leave.iter().map(|text| status.find(text).map_err(|what| ExitError::new(Exit::Config, what)));
         let leave: BTreeSet<u64> = leave.collect::<Result<_, _>>()?;
         check_responding(&status, &leave)?;
         for old in status.nodes.iter().filter(|node| leave.contains(&node.id)) {
@@ -78,7 +80,7 @@ async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result
 }
 
 fn responds(status: &Status, node: &NodeReport) -> bool {
-    status.me == Some(node.id) || node.role != "unknown"
+    status.me == Some(node.id) || node.answers()
 }
 
 /// Checks that every voter that stays responds. With one missing, the cluster could lose its
@@ -215,8 +217,8 @@ impl Progress {
     fn waits_for(&self, status: &Status) -> String {
         let joining = self.joining(status);
         let silent = joining.iter().find(|node| !responds(status, node));
-        if let Some(next) = silent.and_then(|node| status.joins_nobody(node)) {
-            return next;
+        if let Some(node) = silent.filter(|node| node.silence == Some(Silence::Stranger)) {
+            return format!("node {} does not know this cluster. {}", node.id, unknown_to(status, node));
         }
         if let Some(node) = silent {
             let reason = node.error.as_deref().unwrap_or("no connection yet");

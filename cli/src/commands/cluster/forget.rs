@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use hex::FromHex as _;
-use node::cluster::OldNode;
 use node::exit::ExitError;
 use rules::command::OperatorCommand;
 use rules::lost_cluster::{LostCluster, LostNode, Orders};
 use rules::member::Member;
+use status::OldNode;
 
 use crate::local::{output, with_node};
 
 pub(super) fn run(file: &Path, address: &str, yes: bool) -> Result<(), ExitError> {
     with_node(file, async |node| {
-        let old_nodes = node.status().await?.old_nodes;
+        let old_nodes = node.status().await?.facts.old_nodes;
         let (gone, others): (Vec<_>, Vec<_>) = old_nodes.into_iter().partition(|node| node.address == address);
         if gone.is_empty() {
             let others: Vec<_> = others.into_iter().map(|node| node.address).collect();

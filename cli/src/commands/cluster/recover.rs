@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
-use node::admin::{EXPORT_FORMAT, Status, WatermarkExport, check_no_token_has, duration};
+use node::admin::{EXPORT_FORMAT, WatermarkExport, check_no_token_has};
 use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
@@ -13,6 +13,8 @@ use rules::command::{Enrollment, OperatorCommand};
 use rules::lost_cluster::LostCluster;
 use rules::member::Member;
 use rules::state::{Chains, SignatureMode};
+use status::Status;
+use status::words::duration;
 use tezos::{ChainId, Level};
 
 use crate::commands::args::chain_and_first_level;
@@ -116,12 +118,7 @@ impl Args {
     async fn first_levels(&self) -> Result<FirstLevels, ExitError> {
         let mut heads = Vec::new();
         for node in &self.head {
-            // The text names the option of `quorate key enroll`.
-            let head = node.head().await.map_err(|error| {
-                let what = error.what.replace("`--chain ", "`--first-level ");
-                ExitError::new(error.exit, what)
-            });
-            heads.push(head?);
+            heads.push(node.head().await.map_err(|error| error.with_option("--first-level"))?);
         }
         Ok(FirstLevels {
             // Of two octez-nodes, one may be behind.
@@ -236,7 +233,7 @@ fn show_old_nodes(status: &Status) {
         );
     }
     for old_node in &status.old_nodes {
-        output::note(&old_node.warning());
+        output::note(&old_node.problem().to_string());
     }
 }
 

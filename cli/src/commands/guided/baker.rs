@@ -1,10 +1,11 @@
 //! The questions for the octez-node and the baker, and what the chain says about another signer.
 
-use node::admin::{LEVEL_S, duration};
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use node::octez_node::baker::BakerKey;
 use rules::state::KeyRole;
+use status::BakerKey;
+use status::LEVEL_S;
+use status::words::duration;
 use tezos::{ChainId, PublicKey, PublicKeyHash};
 
 use super::talk::{self, remark};

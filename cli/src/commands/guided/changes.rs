@@ -1,8 +1,8 @@
 //! Checks the options with which `quorate setup` changes a machine that is set up already.
 
-use node::admin::Status;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
+use status::Status;
 use tezos::PublicKeyHash;
 
 use super::baker::Baker;

@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use node::admin::Status;
-use node::exit::ExitError;
-use node::ops::load_balancers;
-use node::peers::invitation::{Code, Invitation, short};
+use node::exit::{Exit, ExitError};
+use node::peers::invitation::{Code, Invitation};
 use raft_store::replica::system_clock;
+use status::Status;
+use status::words::short;
 use tokio::time::{Instant, sleep};
 
 use super::keys;
-use super::talk::{self, ADDING, and, number};
+use super::talk::{self, ADDING, number};
 use crate::commands::cluster::change::check_responding;
 use crate::local::AdminClient;
 use crate::local::machine::{Machine, PAUSE};
 use crate::local::output::{self, note};
+use status::words::and;
 
 /// How long a line is valid, in seconds. That of a script needs no further yes.
 const VALID_S: u64 = 24 * 3600;
@@ -48,7 +49,7 @@ impl Invite {
             }
             return Ok(());
         }
-        let before = machine.status().await?.nodes;
+        let before = machine.status().await?.facts.nodes;
         let Some(done) = self.invite(machine, "invite").await? else {
             return Ok(());
         };
@@ -126,9 +127,14 @@ impl Invite {
     fn replaces(&self, status: &Status, open: Option<&Invitation>) -> Result<BTreeSet<u64>, ExitError> {
         let members = || status.nodes.iter().filter(|node| node.status.stays());
         let is_member = |id: &u64| members().any(|node| node.id == *id);
-        let mut ids: BTreeSet<_> = self.nodes.iter().map(|text| status.find(text)).collect::<Result<_, _>>()?;
+        let mut ids: BTreeSet<_> = self
+            .nodes
+            .iter()
+            .map(|text| status.find(text))
+            .collect::<Result<_, _>>()
+            .map_err(|what| ExitError::new(Exit::Config, what))?;
         if ids.is_empty() {
-            ids.extend(members().filter(|node| node.role == "unknown").map(|node| node.id));
+            ids.extend(members().filter(|node| !node.answers()).map(|node| node.id));
         }
         if ids.is_empty() {
             ids.extend(open.iter().flat_map(|open| open.replaces.clone()).filter(is_member));
@@ -155,7 +161,7 @@ fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
     match old.as_slice() {
         [] => "\nTwo more machines keep you baking if this one fails. Install Quorate on both,\nand run this there:\n"
             .to_owned(),
-        [one] if one.role == "unknown" => format!(
+        [one] if !one.answers() => format!(
             "{names} does not answer. A new machine can replace it, or\nthe same one with a new disk. Install Quorate there, and run:\n"
         ),
         _ => format!("To replace {names}, install Quorate on each new machine, and run:\n"),
@@ -232,7 +238,7 @@ pub(super) fn show_update(machine: &Machine, addresses: &str) -> Result<(), Exit
     let config = machine.config()?;
     note(&format!("\nThe load balancer of your baker does not know {addresses}."));
     note(&match config.signer.tls {
-        None => format!("On its machine, run:\n\n    {}", load_balancers::update(&config).join("\n    ")),
+        None => format!("On its machine, run:\n\n    {}", config.update_balancer().join("\n    ")),
         Some(_) => "Change its configuration.".to_owned(),
     });
     Ok(())

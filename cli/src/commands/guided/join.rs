@@ -4,14 +4,17 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use node::admin::{Status, duration};
 use node::cluster::MemberSpec;
-use node::config::is_host_and_port;
+use node::config::{Config, is_host_and_port};
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
+use node::ops::heartbeat_url;
 use node::peers::guests;
-use node::peers::invitation::{Code, Guest, Visit, Welcome, firewall, short};
+use node::peers::invitation::{Code, Guest, Visit, Welcome, firewall};
 use raft_store::replica::system_clock;
+use status::Status;
+use status::words::duration;
+use status::words::short;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
@@ -110,7 +113,8 @@ impl Join {
     async fn create(&self, machine: &Machine, way: &Way, welcome: &Welcome, address: IpAddr) -> Result<(), ExitError> {
         if !machine.file.exists() {
             let chain = octez_node(welcome, &way.host).await;
-            settings::write(machine, &welcome.name, address, chain.as_ref(), welcome.baker)?;
+            let url = welcome.heartbeat_url.clone().and_then(|url| url.try_into().ok());
+            settings::write(machine, &welcome.name, address, (chain.as_ref(), url.as_ref()), welcome.baker)?;
             settings::add_times(machine, &welcome.times)?;
         }
         old_node::give_up(machine, welcome, self.yes).await?;
@@ -119,6 +123,7 @@ impl Join {
             note(&format!("This machine gets the name {}.", welcome.name));
             settings::set(machine, "name", &welcome.name, self.yes).await?;
         }
+        name_differences(&machine.config()?, welcome).await;
         if let Some(old) = machine.create(&welcome.members).await? {
             talk::put_aside(&old);
         }
@@ -174,13 +179,30 @@ fn check_fits(welcome: &Welcome, now_s: u64) -> Result<(), ExitError> {
     Err(ExitError::failed(what))
 }
 
+/// Names each setting that must be the same on all nodes, and that this one has not got or cannot use.
+async fn name_differences(config: &Config, welcome: &Welcome) {
+    let own = config.common_settings();
+    for (name, _) in welcome.settings.iter().filter(|(name, mark)| own.get(*name) != Some(mark)) {
+        note(&match name.as_str() {
+            "[times]" => format!("[times] differs from that of {}. Write the same into node.toml here.", welcome.host),
+            _ => format!(
+                "`{name}` differs from that of {}. Afterwards, run here:\n  quorate setup --{} URL",
+                welcome.host,
+                name.replace('_', "-")
+            ),
+        });
+    }
+    if let Some(url) = &config.heartbeat_url
+        && let Err(error) = heartbeat_url::request(url).await
+    {
+        note(&format!("When this node leads, you get a false alarm: {error}"));
+    }
+}
+
 /// Returns the octez-node of the inviting machine. If it runs there, this one needs another address for it.
 async fn octez_node(welcome: &Welcome, host: &str) -> Option<OctezNode> {
     if welcome.has_secret_octez_node {
-        note(&format!(
-            "The address of the octez-node of {} may contain a secret, so it stays there.\nAfterwards, run here: quorate setup --octez-node ADDRESS",
-            welcome.host
-        ));
+        note(&format!("The address of the octez-node of {} may contain a secret, so it stays there.", welcome.host));
     }
     let (setting, (host, _)) = (welcome.octez_node.as_ref()?, host.rsplit_once(':')?);
     let Some(local) = ["//127.0.0.1", "//localhost", "//[::1]"].into_iter().find(|local| setting.contains(local))

@@ -4,18 +4,18 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use node::cluster::Rival;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use node::peers::invitation::short;
 use rules::member::Fingerprint;
 use rules::state::KeyRole;
+use status::Rival;
+use status::words::short;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
 use super::baker::{self, Baker, other_signer};
 use super::secrets::Secrets;
-use super::talk::{self, and, number};
+use super::talk::{self, number};
 use super::{recover, requests};
 use crate::commands::args::item;
 use crate::commands::key::check::print_missing;
@@ -23,6 +23,7 @@ use crate::commands::key::silence::MARGIN;
 use crate::local::machine::{Machine, run};
 use crate::local::output::note;
 use crate::local::wallets::Wallet;
+use status::words::and;
 
 const IS_OFF: &str =
     "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";
@@ -92,7 +93,7 @@ impl Add {
     /// Refuses if another cluster says that it has one of these keys. A stranger could say that too, so a person may
     /// overrule it.
     pub(super) async fn check_rivals(&self, machine: &Machine, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
-        let mut rivals = machine.node()?.status().await?.rivals.into_iter();
+        let mut rivals = machine.node()?.status().await?.facts.rivals.into_iter();
         let Some(rival) = rivals.find(|it| keys.contains(&it.key) && !self.overruled.borrow().contains(it)) else {
             return Ok(());
         };

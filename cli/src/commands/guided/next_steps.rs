@@ -1,7 +1,6 @@
 //! Says what to do on the machine of the baker, once the cluster signs.
 
 use node::exit::ExitError;
-use node::ops::load_balancers;
 use rules::state::KeyRole;
 
 use super::{invite, keys};
@@ -25,7 +24,7 @@ pub(super) async fn show_baker(machine: &Machine, when: &str) -> Result<(), Exit
         note(&format!("\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."));
         return Ok(());
     }
-    let update = load_balancers::update(&config).join("\n    ");
+    let update = config.update_balancer().join("\n    ");
     note(&format!(
         "\n{when} connect your baker. On its machine, as root:\n\n    apt-get install -y haproxy\n    {update}\n"
     ));

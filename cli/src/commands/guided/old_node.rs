@@ -1,10 +1,13 @@
 //! Decides whether `quorate join` may put aside the node that this machine has.
 
-use node::admin::{Status, WatermarkExport};
+use node::admin::WatermarkExport;
 use node::exit::ExitError;
 use node::peers::invitation::Welcome;
 use node::peers::tls_transport::key_at;
+use raft_store::data_dir::DataDir;
+use raft_store::identity::ClusterState;
 use rules::member::Member;
+use status::Status;
 
 use super::{keys, talk};
 use crate::local::machine::{Machine, NEVER_RETURNS, run};
@@ -59,14 +62,15 @@ pub(super) async fn is_member_with(machine: &Machine, status: &Status, host: &st
 /// Returns whether no cluster but the inviting one can miss the old node. It is not started to find that out: its
 /// cluster may have been recovered elsewhere.
 async fn is_useless(machine: &Machine, welcome: &Welcome) -> Result<bool, ExitError> {
-    let node = machine.node()?;
+    let (node, dir) = (machine.node()?, machine.config()?.data_dir);
     let old: WatermarkExport = match node.status().await {
         Ok(status) if status.me.is_none() => return Ok(true),
         Ok(_) => node.watermarks().await?,
-        Err(_off) => match run(machine.quorate("watermarks export --data-dir").arg(machine.config()?.data_dir)) {
+        Err(_off) => match run(machine.quorate("watermarks export --data-dir").arg(&dir)) {
             Ok(json) => serde_json::from_str(&json).map_err(ExitError::failed)?,
             Err(error) => {
-                return Ok(NEVER_RETURNS.contains(&error.exit) || error.what.contains("in no cluster"));
+                return Ok(NEVER_RETURNS.contains(&error.exit)
+                    || !matches!(DataDir::cluster_at(&dir), None | Some(ClusterState::Bound(_))));
             }
         },
     };

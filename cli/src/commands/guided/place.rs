@@ -51,7 +51,8 @@ impl Place {
             (Some(address), _) => Ok(address),
             (None, all) if all.is_empty() => Err(public()),
             (None, all) => {
-                let question = format!("This machine has {}. Which one can the others reach?\nAddress", talk::and(all));
+                let question =
+                    format!("This machine has {}. Which one can the others reach?\nAddress", status::words::and(all));
                 talk::ask(&question, None, "--address IP", async |text| own_address(text)).await
             }
         }

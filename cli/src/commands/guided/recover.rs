@@ -6,19 +6,20 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use node::admin::Status;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use node::peers::tls_transport::key_at;
 use raft_store::disk;
+use status::Status;
 
 use super::baker::other_signer;
 use super::keys::{self, Add};
-use super::talk::{self, and};
+use super::talk;
 use crate::commands::cluster::recover::{check_off, read_each};
 use crate::local::machine::{Machine, run};
 use crate::local::output::note;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
+use status::words::and;
 
 const DIR: &str = "recovering";
 
@@ -34,7 +35,7 @@ pub(super) async fn leave(
     status: &Status,
     backups: &[PathBuf],
 ) -> Result<OctezNode, ExitError> {
-    let silent = status.nodes.iter().filter(|node| node.role == "unknown");
+    let silent = status.nodes.iter().filter(|node| !node.answers());
     note(&format!(
         "{} do not answer, so this machine signs nothing.\nThey may still sign, if only the network is down. Look at them first.\nIf they can come back, start them. Nothing is lost, and this machine continues.",
         and(silent.map(|node| node.describe()))
@@ -150,7 +151,7 @@ pub(super) async fn enroll(machine: &Machine, chain: &OctezNode, backups: &[Path
     // That of node.toml is the default. It may have a password, which is no argument.
     let head = (config.octez_node.as_ref() != Some(chain)).then(|| format!("--head={}", chain.setting()));
     run(machine.quorate("cluster recover --yes --watermarks").args(&exports).args(backups).args(head))?;
-    let old_nodes = machine.node()?.status().await?.old_nodes;
+    let old_nodes = machine.node()?.status().await?.facts.old_nodes;
     if !exports.iter().all(|file| is_given(file)) && old_nodes.iter().any(|old| old.address == config.peers_address) {
         run(machine.quorate("cluster forget --yes").arg(&config.peers_address))?;
     }

@@ -5,11 +5,12 @@ use node::octez_node::OctezNode;
 use tezos::{ChainId, PublicKey};
 
 use super::baker::Baker;
-use super::talk::{self, and};
+use super::talk;
 use crate::commands::args::{authorized_keys, item};
 use crate::local::machine::Machine;
 use crate::local::output::note;
 use crate::local::wallets::Wallet;
+use status::words::and;
 
 const EVERYBODY: &str = "Everybody who reaches a node may ask for signatures.";
 

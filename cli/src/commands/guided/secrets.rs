@@ -144,10 +144,9 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
         }
         if let Err(error) = try_keystore(machine, &table).await {
             disk::remove(&pin_file).map_err(ExitError::io)?;
-            remark(&match error.what.contains("correct the PIN") {
-                true => "The HSM rejects the PIN. After a few wrong ones, it locks; see keys.md.".to_owned(),
-                false => format!("{error}\nIf the library needs a device, a directory or a variable, see keys.md."),
-            });
+            remark(&format!(
+                "{error}\nAn HSM locks after a few wrong PINs. For that, and if its library needs a device, a directory or a variable, see hsm.md."
+            ));
         }
     }
     Ok(true)

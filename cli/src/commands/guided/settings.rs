@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
-use node::config::Config;
+use node::config::{Config, HeartbeatUrl};
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
 use node::octez_node::OctezNode;
@@ -25,7 +25,7 @@ pub(super) fn write(
     machine: &Machine,
     name: &str,
     address: IpAddr,
-    octez_node: Option<&OctezNode>,
+    (octez_node, heartbeat_url): (Option<&OctezNode>, Option<&HeartbeatUrl>),
     baker: Option<PublicKeyHash>,
 ) -> Result<(), ExitError> {
     let [peers, signer, ops] = PORTS.map(|port| SocketAddr::new(address, port));
@@ -40,13 +40,15 @@ pub(super) fn write(
         name = name,
         data_dir = data_dir,
         octez_node = setting("octez_node", octez_node.map(OctezNode::setting)),
+        heartbeat_url = setting("heartbeat_url", heartbeat_url.map(|url| url.secret().to_string())),
         baker = setting("baker", baker.map(|baker| baker.to_string())),
         peers = peers,
         signer = signer,
         ops = ops,
         password = Value::String(password.display().to_string()),
     );
-    Config::parse(&text, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?.check_disks()?;
+    let config = Config::parse(&text, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?;
+    config.check_disks()?;
     DirBuilder::new().recursive(true).mode(0o755).create(machine.beside("")).map_err(ExitError::io)?;
     // Key files of an earlier node need the old one.
     if !password.exists() {
@@ -54,9 +56,13 @@ pub(super) fn write(
         getrandom::fill(&mut *random).map_err(ExitError::io)?;
         write_secret(&password, Zeroizing::new(hex::encode(&random)).as_bytes(), &machine.beside("").join(data_dir))?;
     }
-    let is_secret = octez_node.is_some_and(OctezNode::may_be_secret);
+    let is_secret = has_secret(&config);
     let group = fs::metadata(password).map(|password| password.gid()).ok();
     put(&machine.file, text.as_bytes(), if is_secret { 0o640 } else { 0o644 }, (None, group))
+}
+
+fn has_secret(config: &Config) -> bool {
+    config.heartbeat_url.is_some() || config.octez_node.as_ref().is_some_and(OctezNode::may_be_secret)
 }
 
 /// Adds `[times]` to the `node.toml` that [`write()`] has just written.
@@ -103,9 +109,14 @@ pub(super) fn edit(machine: &Machine, change: impl FnOnce(&str) -> String) -> Re
             file.display()
         )));
     }
-    Config::parse(&new, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?;
+    let config = Config::parse(&new, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?;
     let was = fs::metadata(&file).map_err(ExitError::io)?;
-    put(&file, new.as_bytes(), was.mode(), (Some(was.uid()), Some(was.gid())))?;
+    // Our own file has the same readers as if it had got the secret from the start.
+    let (mode, group) = match fs::metadata(machine.beside("password")) {
+        Ok(password) if has_secret(&config) && is_ours(machine) => (was.mode() & !0o007, password.gid()),
+        Ok(_) | Err(_) => (was.mode(), was.gid()),
+    };
+    put(&file, new.as_bytes(), mode, (Some(was.uid()), Some(group)))?;
     Ok(old)
 }
 

@@ -3,21 +3,23 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use node::config::HeartbeatUrl;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
-use node::peers::invitation::short;
 use rules::state::KeyRole;
+use status::words::short;
 
 use super::baker::{self, Baker};
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
 use super::next_steps::{show_baker, show_ready};
 use super::place::{self, Place};
-use super::talk::{self, and};
-use super::{changes, recover, requests, settings};
+use super::talk;
+use super::{alerts, changes, recover, requests, settings};
 use crate::commands::cluster::recover::{check_new, check_off, read as read_backups};
 use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
 use crate::local::output::note;
+use status::words::and;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Setup {
@@ -25,6 +27,9 @@ pub(in crate::commands) struct Setup {
     add: Add,
     #[command(flatten)]
     place: Place,
+    /// Call this URL once a minute while all is well, for alerts on your phone. `join` passes it on
+    #[arg(long, value_name = "URL")]
+    heartbeat_url: Option<String>,
     /// Create only the cluster: for new keys, or to move a key with its watermarks later
     #[arg(long, conflicts_with_all = ["secret_key_file", "backup", "authorized_key"])]
     no_key: bool,
@@ -76,7 +81,7 @@ impl Setup {
         if status.me.is_none() {
             machine.status_when(LISTENING, |status| !status.rivals.is_empty()).await?;
         } else if !status.bootstrap_on.is_empty() {
-            return Err(ExitError::failed(status.summary()));
+            return Err(ExitError::failed(status.not_baking.unwrap_or_default()));
         } else if status.may_fail.is_none() && status.nodes.len() > 1 {
             let chain = recover::leave(machine, &self.add, &status, backups).await?;
             recover::enroll(machine, &chain, std::mem::take(&mut backups)).await?;
@@ -118,7 +123,14 @@ impl Setup {
             true => None,
             false => Some(Baker::ask(&chain, add.baker, None).await?),
         };
-        settings::write(machine, &name, address, Some(&chain), baker.as_ref().map(|baker| baker.address))?;
+        let url = alerts::url(self.heartbeat_url.as_deref()).await?;
+        settings::write(
+            machine,
+            &name,
+            address,
+            (Some(&chain), url.as_ref()),
+            baker.as_ref().map(|baker| baker.address),
+        )?;
         Ok(baker.map(|baker| (chain, baker)))
     }
 
@@ -134,11 +146,17 @@ impl Setup {
             let chain = chain.as_ref().or(config.octez_node.as_ref());
             changes::check_baker(machine, chain, baker).await?;
         }
+        let url = match self.heartbeat_url.as_deref() {
+            None => None,
+            given => alerts::url(given).await?,
+        };
+        let secret = |url: Option<HeartbeatUrl>| url.map(|url| url.secret().to_string());
         let text = |baker: Option<tezos::PublicKeyHash>| baker.map(|baker| baker.to_string());
         let setting = |node: Option<OctezNode>| node.as_ref().map(OctezNode::setting);
         for (field, new, old) in [
             ("name", self.place.name.clone(), config.name),
             ("octez_node", setting(chain), setting(config.octez_node)),
+            ("heartbeat_url", secret(url), secret(config.heartbeat_url)),
             ("baker", text(add.baker), text(config.baker)),
         ] {
             if let Some(new) = new.filter(|new| Some(new) != old.as_ref()) {
@@ -290,7 +308,7 @@ impl Setup {
         }
         let status = machine.status().await?;
         let others: Vec<_> = status.nodes.iter().filter(|node| status.me != Some(node.id)).collect();
-        if let Some(silent) = others.iter().find(|node| node.role == "unknown") {
+        if let Some(silent) = others.iter().find(|node| !node.answers()) {
             return Err(ExitError::failed(format!(
                 "{} does not answer. Start it, or replace it with: quorate invite",
                 silent.describe()

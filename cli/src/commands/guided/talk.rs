@@ -67,11 +67,6 @@ pub(super) async fn require(question: &str, yes: bool, otherwise: &str) -> Resul
     agrees(question, yes).await?.then_some(()).ok_or_else(|| ExitError::failed(otherwise))
 }
 
-/// Joins names with "and".
-pub(super) fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
-    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(" and ")
-}
-
 /// Chooses the words for one, or for several.
 pub(super) const fn number<'a>(count: usize, one: &'a str, several: &'a str) -> &'a str {
     if count == 1 { one } else { several }

@@ -9,7 +9,7 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, KeyRole, SignatureMode};
-use tezos::{Curve, Kind, LevelRound, OperationName, PublicKey, PublicKeyHash, Round};
+use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
 use super::super::args::{KeyRef, PolicyArgs};
 use super::apply::check_plan;
@@ -106,7 +106,7 @@ impl Args {
                 several => output::line(&format!("done: {} keys are enrolled", several.len())),
             }
             for key in &enrollments {
-                if let Some(command) = voting_command(key.public_key.hash(), key.policy.role, &key.policy.operations) {
+                if let Some(command) = status::voting_command(key.public_key.hash(), &key.policy) {
                     output::note(&format!("to let this key vote and stake, run `{command}`"));
                 }
             }
@@ -142,7 +142,7 @@ impl Args {
         let keys: Vec<_> = public_keys.iter().map(PublicKey::hash).collect();
         let mut policy = self.policy.clone();
         if let Some(head) = &self.head {
-            let (chain, first) = first_level(head).await?;
+            let (chain, first) = first_level(head).await.map_err(|error| error.with_option("--chain"))?;
             let head = first.get().saturating_sub(MARGIN);
             output::note(&format!("{chain} is at level {head}; the key may sign from {MARGIN} levels above it"));
             policy.chains.push((chain, first));
@@ -225,22 +225,6 @@ fn check_found(not_found: &[PublicKeyHash], companion: Option<&PublicKeyHash>) -
              Otherwise add its files, or enroll it separately with `--head`\nnothing was changed"
         ))),
     }
-}
-
-/// Returns the command that lets a baker vote and stake, which octez-signer allows by default.
-pub(in crate::commands) fn voting_command(
-    key: PublicKeyHash,
-    role: KeyRole,
-    allowed: &BTreeSet<OperationName>,
-) -> Option<String> {
-    use OperationName::{Ballot, FinalizeUnstake, Proposals, SetDelegateParameters, Stake, Unstake};
-    let mut operations = allowed.clone();
-    if role != KeyRole::Baker || operations.contains(&Ballot) {
-        return None;
-    }
-    operations.extend([Ballot, Proposals, Stake, Unstake, FinalizeUnstake, SetDelegateParameters]);
-    let names: Vec<_> = operations.iter().map(ToString::to_string).collect();
-    Some(format!("quorate key edit {key} --operation {} --ballot yay,nay,pass", names.join(",")))
 }
 
 /// Returns the chains of the options, or those of the imports.

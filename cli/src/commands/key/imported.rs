@@ -6,10 +6,10 @@ use std::str::FromStr;
 use std::time::SystemTime;
 
 use clap::ValueEnum;
-use node::admin::duration;
 use node::input;
 use rules::command::ImportedWatermark;
 use rules::state::Chains;
+use status::words::duration;
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Round};
 
 use super::signer_files::{self, SignerFile};

@@ -198,7 +198,7 @@ impl OldSigner {
     async fn is_quorate(&self) -> bool {
         let Self::Port(url) = self else { return false };
         let answer = ask_http(url, NO_KEY).await;
-        answer.is_some_and(|(_, body)| body.contains("`quorate key"))
+        answer.is_some_and(|(_, body)| body.contains(node::request::reply::UNKNOWN_KEY_MARK))
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) fn check(config: &Config, dir: &Path, share: &ShareFile) -> Result<()
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     // A node that is off notices a wrong share when it starts.
     let (status, reports) = runtime()?.block_on(async { tokio::join!(node.status(), node.keys()) });
-    let (me, nodes) = status.map_or((None, Vec::new()), |status| (status.me, status.nodes));
+    let (me, nodes) = status.map_or((None, Vec::new()), |status| (status.me, status.facts.nodes));
     if let Some(me) = me.filter(|me| *me != holder) {
         return Err(other_node(me));
     }

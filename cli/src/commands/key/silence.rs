@@ -7,7 +7,7 @@ use std::path::Path;
 use node::admin::KeyPolicyReport;
 use node::config::Config;
 use node::exit::ExitError;
-use node::octez_node::OctezNode;
+use node::octez_node::{OctezError, OctezNode};
 use rules::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
@@ -31,7 +31,7 @@ pub(super) async fn warn_of_rivals(
     node: &AdminClient,
     keys: &[PublicKeyHash],
 ) -> Result<Vec<PublicKeyHash>, ExitError> {
-    let mut rivals = node.status().await?.rivals;
+    let mut rivals = node.status().await?.facts.rivals;
     rivals.retain(|rival| keys.contains(&rival.key));
     for rival in &rivals {
         output::note(&format!("WARNING: {rival}"));
@@ -44,7 +44,7 @@ impl Silence {
     pub(super) async fn find(file: &Path, node: &AdminClient, head: Option<&OctezNode>) -> Result<Self, ExitError> {
         let ask = async |octez_node| {
             let answer = first_level(octez_node).await;
-            answer.map(|(_, first)| first).map_err(|it| it.problem())
+            answer.map(|(_, first)| first).map_err(|it| it.what)
         };
         let configured = Config::load(file)?.octez_node;
         let mut first = match &configured {
@@ -140,9 +140,7 @@ impl Silence {
 pub(in crate::commands) const MARGIN: u32 = 30;
 
 /// Returns a level that the old signer cannot have signed.
-pub(super) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), ExitError> {
+pub(super) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
     let (chain, head) = node.head().await?;
-    let first = head.get().checked_add(MARGIN).and_then(Level::new);
-    let first_level = first.ok_or_else(|| ExitError::failed(format!("no level is {MARGIN} above {head}")))?;
-    Ok((chain, first_level))
+    Ok((chain, Level::new(head.get().saturating_add(MARGIN)).unwrap_or(Level::MAX)))
 }

@@ -1,74 +1,19 @@
 //! Reports the nodes of other clusters that say they have a key.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use rules::state::KEYS_MAX;
-use serde::{Deserialize, Serialize};
-use tezos::PublicKeyHash;
+use status::Rival;
 use tokio::time::Instant;
 
-use super::{OldNode, Verdict};
 use crate::cluster::Cluster;
-use crate::peers::invitation::short;
 use crate::request::reply::Failed;
+use status::OldNode;
+use status::Verdict;
 
 /// A verdict is logged again only after this time without it.
 const QUIET_TIME: Duration = Duration::from_secs(600);
-
-/// A node of another cluster that says it has a key.
-#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Rival {
-    /// What this cluster does about it.
-    pub verdict: Verdict,
-    /// The key.
-    pub key: PublicKeyHash,
-    /// `host:port` of the node.
-    pub address: String,
-}
-
-impl Rival {
-    /// Returns whether both clusters could sign with the key now.
-    #[must_use]
-    pub fn is_dangerous(&self) -> bool {
-        self.verdict >= Verdict::Page
-    }
-}
-
-impl fmt::Display for Rival {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (at, key) = (short(&self.address), self.key);
-        match self.verdict {
-            Verdict::Stranded => {
-                write!(out, "the node at {at} has {key}, but its cluster has no majority. Run `quorate check` there")
-            }
-            Verdict::Elsewhere => write!(
-                out,
-                "the cluster of the node at {at} signs with {key}, so your baker must use that one. If it needs this machine, run `quorate invite` there"
-            ),
-            Verdict::Warn | Verdict::Page => write!(
-                out,
-                "the node at {at} says that it has {key} too, without a proof, so this cluster continues. If both sign, you get \
-                 slashed. If it is yours, switch it off. If not, block it"
-            ),
-            Verdict::GiveWay | Verdict::Disable => write!(
-                out,
-                "the cluster of the node at {at} had {key} first, so this one gives way. To keep that cluster, run \
-                 `quorate invite` there. To keep this one, switch that one off permanently"
-            ),
-            Verdict::Wait => write!(
-                out,
-                "the node at {at} signs with {key} apart from this cluster. Nothing is signed here \
-                 until you switch it off"
-            ),
-            Verdict::Close => write!(
-                out,
-                "the old node at {at} has stopped, and its levels of {key} are not closed here yet; try again"
-            ),
-        }
-    }
-}
 
 impl From<Rival> for Failed {
     fn from(rival: Rival) -> Self {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
+use status::Stuck;
 use tokio::time::Instant;
 
 use super::{Capabilities, StateCheck, peer_timeout, shares};
@@ -61,15 +62,6 @@ pub struct View {
     pub peers: BTreeMap<u64, PeerState>,
     /// On a leader: when the last message was sent that each peer has acknowledged.
     pub acked_at: BTreeMap<u64, Instant>,
-}
-
-/// Why a node is stuck.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Stuck {
-    /// Its disk or its audit file hangs.
-    Disk,
-    /// It has not applied entries that the leader added a while ago.
-    Behind,
 }
 
 impl View {

@@ -1,11 +1,11 @@
 //! Derives the health of a node from facts.
 
-use raft_store::hello::DiskHealth;
+use rules::member::DiskHealth;
 use tokio::time::Instant;
 
 use super::facts::Facts;
-use crate::cluster::Verdict;
 use crate::config::Times;
+use status::Verdict;
 
 /// The health of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::cluster::{Capabilities, Cluster, Rival, View};
+use crate::cluster::{Capabilities, Cluster, View};
+use status::Rival;
 
 /// What a node knows of itself and of its cluster now.
 #[derive(Clone, Debug, Default)]

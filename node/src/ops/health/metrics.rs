@@ -7,13 +7,14 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use raft_store::hello::DiskHealth;
 use raft_store::replica::{Replica, system_clock};
+use rules::member::DiskHealth;
 use tezos::{LevelRound, PublicKeyHash};
 
 use super::{Check, Facts, Health, Monitor};
-use crate::cluster::{OldNode, View};
+use crate::cluster::View;
 use crate::peers::peer_table::PeerState;
+use status::OldNode;
 
 /// Metrics of one node and of its replicated state.
 #[derive(Debug)]
@@ -180,7 +181,7 @@ fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: imp
     ConstGauge::new(value).encode(metric)
 }
 
-fn family<V: EncodeGaugeValue>(
+pub(in crate::ops) fn family<V: EncodeGaugeValue>(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,

@@ -23,6 +23,7 @@ use crate::config::Times;
 pub use evaluate::{Check, Health, HealthEvaluator, NodeRole};
 pub use facts::{Facts, Source};
 pub use metrics::ClusterMetrics;
+pub(super) use metrics::family;
 
 /// The time between two evaluations.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use raft_store::hello::DiskHealth;
+use rules::member::DiskHealth;
 use tezos::PublicKeyHash;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::cluster::{Capabilities, View};
 use crate::metrics::{Metrics, Stage, Via};
-use crate::ops::{Ops, Pages, serve_ops};
+use crate::ops::{Ops, serve_ops};
 use crate::peers::peer_table::PeerState;
 use crate::request::reply::Reply;
 
@@ -135,7 +135,7 @@ async fn probe(facts: Facts) -> Probe {
     let source: Source = Arc::new(move || shared.lock().unwrap().clone());
     let monitor = Monitor::start(source, &Times::default());
     let metrics = Arc::new(Metrics::default());
-    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), Arc::new(NoPages));
+    let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), None);
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(serve_ops(listener, ops, stopped));
     Probe { port, metrics, facts, monitor, stop }
@@ -245,22 +245,4 @@ async fn every_series_exists_before_its_first_count() {
     assert!(after.keys().eq(before.keys()), "{before:#?}\n{after:#?}");
     let never = after.iter().find(|(series, value)| series.contains("_refusals_") && *value == "0");
     assert_eq!(never, None);
-}
-
-struct NoPages;
-
-impl Pages for NoPages {
-    fn page(&self, _: &Monitor) -> String {
-        String::new()
-    }
-
-    fn haproxy(&self) -> Option<String> {
-        None
-    }
-
-    fn not_baking(&self) -> Option<String> {
-        None
-    }
-
-    fn checked_by(&self, _: std::net::IpAddr) {}
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use rules::member::Member;
 use serde::{Deserialize, Serialize};
+use status::words::short;
 use tezos::PublicKeyHash;
 
 pub use self::code::Code;
@@ -53,7 +54,7 @@ pub enum Visit {
     Arrive(Guest),
 }
 
-/// The answer to a [`Visit`]. It has no secret.
+/// The answer to a [`Visit`]. Its only secret is the URL for heartbeats.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct Welcome {
     /// The name of the inviting node.
@@ -80,6 +81,11 @@ pub struct Welcome {
     /// The settings in `[times]` for the guest.
     #[serde(default)]
     pub times: BTreeMap<String, u64>,
+    /// The setting `heartbeat_url` for the guest.
+    pub heartbeat_url: Option<String>,
+    /// The [marks](crate::config::Config::common_settings) of what must be the same on all nodes.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
     /// The setting `baker` for the guest.
     pub baker: Option<PublicKeyHash>,
     /// Whether the inviting node keeps its keys in an HSM.
@@ -125,11 +131,6 @@ impl Guest {
     pub fn describe(&self) -> String {
         format!("{} at {}", self.name, short(&self.member.address))
     }
-}
-
-/// Returns `HOST:PORT` as people type it: without the usual port, and then without brackets.
-pub fn short(address: &str) -> &str {
-    address.strip_suffix(":7101").map_or(address, |host| host.trim_matches(['[', ']']))
 }
 
 /// Says that the machine `who` at `from` cannot reach a port of another.

@@ -4,6 +4,7 @@
 use hyper::StatusCode;
 use raft_store::replica::CommitError;
 use serde::{Deserialize, Serialize};
+use status::Reason;
 use tezos::PublicKeyHash;
 
 use crate::admission::AdmissionError;
@@ -93,18 +94,18 @@ impl Failed {
     ///
     /// Octez repeats a request only after 502. So that is the status whenever another node, or this
     /// one a little later, may reply.
-    pub(super) fn describe(&self) -> (StatusCode, &'static str, String) {
+    pub(super) fn describe(&self) -> (StatusCode, Reason, String) {
         let (status, label) = match self {
-            Self::NoLeader { .. } => (StatusCode::BAD_GATEWAY, "no_leader"),
-            Self::NotLeader { .. } => (StatusCode::BAD_GATEWAY, "not_leader"),
-            Self::TimedOut => (StatusCode::BAD_GATEWAY, "timeout"),
-            Self::Stopped { .. } => (StatusCode::BAD_GATEWAY, "stopped"),
-            Self::CannotSign { soon: true, .. } => (StatusCode::BAD_GATEWAY, "cannot_sign"),
-            Self::CannotSign { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "cannot_sign"),
-            Self::Overloaded(_) => (StatusCode::BAD_GATEWAY, "overloaded"),
-            Self::StatesDiffer { .. } => (StatusCode::BAD_GATEWAY, "states_differ"),
-            Self::LostClusterSigns { .. } => (StatusCode::BAD_GATEWAY, "lost_cluster_signs"),
-            Self::Internal { .. } => (StatusCode::INTERNAL_SERVER_ERROR, "internal_error"),
+            Self::NoLeader { .. } => (StatusCode::BAD_GATEWAY, Reason::NoLeader),
+            Self::NotLeader { .. } => (StatusCode::BAD_GATEWAY, Reason::NotLeader),
+            Self::TimedOut => (StatusCode::BAD_GATEWAY, Reason::Timeout),
+            Self::Stopped { .. } => (StatusCode::BAD_GATEWAY, Reason::Stopped),
+            Self::CannotSign { soon: true, .. } => (StatusCode::BAD_GATEWAY, Reason::CannotSign),
+            Self::CannotSign { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Reason::CannotSign),
+            Self::Overloaded(_) => (StatusCode::BAD_GATEWAY, Reason::Overloaded),
+            Self::StatesDiffer { .. } => (StatusCode::BAD_GATEWAY, Reason::StatesDiffer),
+            Self::LostClusterSigns { .. } => (StatusCode::BAD_GATEWAY, Reason::LostClusterSigns),
+            Self::Internal { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Reason::InternalError),
         };
         (status, label, self.to_string())
     }

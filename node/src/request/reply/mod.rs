@@ -18,12 +18,13 @@ use hyper::{Response, StatusCode};
 use rules::state::EnrolledKey;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use status::Reason;
 use tezos::Signature;
 
 use crate::request::ClientAddress;
 
 pub use failed::Failed;
-pub use refused::Refused;
+pub use refused::{Refused, UNKNOWN_KEY_MARK};
 
 /// The reply to one request. Nodes forward it unchanged, so a refusal stays a refusal (R21).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,11 +96,11 @@ impl Reply {
 
     /// Returns the label of a refusal or failure, for logs and metrics.
     pub fn reason(&self) -> Option<&'static str> {
-        self.unsigned(Known::default()).map(|(_, reason, _)| reason)
+        self.unsigned(Known::default()).map(|(_, reason, _)| reason.name())
     }
 
     /// Returns the status, the label and the text of a refusal or failure.
-    pub(crate) fn unsigned(&self, known: Known<'_>) -> Option<(StatusCode, &'static str, String)> {
+    pub(crate) fn unsigned(&self, known: Known<'_>) -> Option<(StatusCode, Reason, String)> {
         match self {
             Self::Signed { .. } | Self::Proven { .. } => None,
             Self::Refused(refused) => Some(refused.describe(known)),

@@ -3,10 +3,14 @@
 use hyper::StatusCode;
 use rules::command::Refusal;
 use serde::{Deserialize, Serialize};
+use status::Reason;
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 
 use super::Known;
 use super::edit_command::EditCommand;
+
+/// Every version has this in its reply for an unknown key. Commands recognize Quorate by it, through any load balancer.
+pub const UNKNOWN_KEY_MARK: &str = "`quorate key";
 
 /// A decision not to sign, and the request that it is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,33 +27,33 @@ impl Refused {
     /// Returns the status, the label for logs and metrics, and the text for the baker's log.
     ///
     /// Octez does not repeat a request after any of these statuses.
-    pub(super) fn describe(&self, known: Known<'_>) -> (StatusCode, &'static str, String) {
+    pub(super) fn describe(&self, known: Known<'_>) -> (StatusCode, Reason, String) {
         let (status, label) = match &self.refusal {
-            Refusal::Malformed { .. } => (StatusCode::BAD_REQUEST, "malformed"),
-            Refusal::UnknownKey => (StatusCode::NOT_FOUND, "unknown_key"),
-            Refusal::VersionNotSupported { .. } => (StatusCode::BAD_REQUEST, "unsupported_version"),
-            Refusal::NotAuthenticated => (StatusCode::UNAUTHORIZED, "not_authenticated"),
-            Refusal::BadAuthentication | Refusal::NotFromBaker => (StatusCode::FORBIDDEN, "bad_authentication"),
-            Refusal::NoAuthorizedKeys => (StatusCode::FORBIDDEN, "plain_http"),
-            Refusal::Disabled => (StatusCode::CONFLICT, "disabled"),
-            Refusal::ChainNotAllowed { .. } => (StatusCode::FORBIDDEN, "chain_not_allowed"),
-            Refusal::NoFirstLevel { .. } => (StatusCode::FORBIDDEN, "no_first_level"),
-            Refusal::TooManyChains { .. } => (StatusCode::FORBIDDEN, "too_many_chains"),
-            Refusal::KindNotAllowed { .. } => (StatusCode::FORBIDDEN, "kind_not_allowed"),
-            Refusal::CompanionKey => (StatusCode::FORBIDDEN, "companion_key"),
+            Refusal::Malformed { .. } => (StatusCode::BAD_REQUEST, Reason::Malformed),
+            Refusal::UnknownKey => (StatusCode::NOT_FOUND, Reason::UnknownKey),
+            Refusal::VersionNotSupported { .. } => (StatusCode::BAD_REQUEST, Reason::UnsupportedVersion),
+            Refusal::NotAuthenticated => (StatusCode::UNAUTHORIZED, Reason::NotAuthenticated),
+            Refusal::BadAuthentication | Refusal::NotFromBaker => (StatusCode::FORBIDDEN, Reason::BadAuthentication),
+            Refusal::NoAuthorizedKeys => (StatusCode::FORBIDDEN, Reason::PlainHttp),
+            Refusal::Disabled => (StatusCode::CONFLICT, Reason::Disabled),
+            Refusal::ChainNotAllowed { .. } => (StatusCode::FORBIDDEN, Reason::ChainNotAllowed),
+            Refusal::NoFirstLevel { .. } => (StatusCode::FORBIDDEN, Reason::NoFirstLevel),
+            Refusal::TooManyChains { .. } => (StatusCode::FORBIDDEN, Reason::TooManyChains),
+            Refusal::KindNotAllowed { .. } => (StatusCode::FORBIDDEN, Reason::KindNotAllowed),
+            Refusal::CompanionKey => (StatusCode::FORBIDDEN, Reason::CompanionKey),
             Refusal::OperationNotAllowed { .. } | Refusal::SharedKey => {
-                (StatusCode::FORBIDDEN, "operation_not_allowed")
+                (StatusCode::FORBIDDEN, Reason::OperationNotAllowed)
             }
-            Refusal::BallotNotAllowed { .. } => (StatusCode::FORBIDDEN, "ballot_not_allowed"),
-            Refusal::NotBlsKey => (StatusCode::FORBIDDEN, "not_bls_key"),
-            Refusal::BelowFirstLevel { .. } => (StatusCode::CONFLICT, "below_first_level"),
-            Refusal::BelowWatermark { .. } => (StatusCode::CONFLICT, "below_watermark"),
-            Refusal::Overtaken { .. } => (StatusCode::CONFLICT, "overtaken"),
-            Refusal::Conflict { .. } => (StatusCode::CONFLICT, "conflict"),
-            Refusal::Closed { .. } => (StatusCode::CONFLICT, "closed"),
-            Refusal::TooFarAhead { .. } => (StatusCode::CONFLICT, "too_far_ahead"),
-            Refusal::AboveHead { .. } => (StatusCode::CONFLICT, "above_head"),
-            Refusal::NeverGranted { .. } => (StatusCode::CONFLICT, "never_granted"),
+            Refusal::BallotNotAllowed { .. } => (StatusCode::FORBIDDEN, Reason::BallotNotAllowed),
+            Refusal::NotBlsKey => (StatusCode::FORBIDDEN, Reason::NotBlsKey),
+            Refusal::BelowFirstLevel { .. } => (StatusCode::CONFLICT, Reason::BelowFirstLevel),
+            Refusal::BelowWatermark { .. } => (StatusCode::CONFLICT, Reason::BelowWatermark),
+            Refusal::Overtaken { .. } => (StatusCode::CONFLICT, Reason::Overtaken),
+            Refusal::Conflict { .. } => (StatusCode::CONFLICT, Reason::Conflict),
+            Refusal::Closed { .. } => (StatusCode::CONFLICT, Reason::Closed),
+            Refusal::TooFarAhead { .. } => (StatusCode::CONFLICT, Reason::TooFarAhead),
+            Refusal::AboveHead { .. } => (StatusCode::CONFLICT, Reason::AboveHead),
+            Refusal::NeverGranted { .. } => (StatusCode::CONFLICT, Reason::NeverGranted),
             // Only commands of operators are refused for these reasons.
             Refusal::Generation { .. }
             | Refusal::AlreadyEnrolled
@@ -62,7 +66,7 @@ impl Refused {
             | Refusal::NodeRemoved { .. }
             | Refusal::UnknownNode { .. }
             | Refusal::ClusterSize { .. }
-            | Refusal::FormatNotAgreed { .. } => (StatusCode::CONFLICT, "command_refused"),
+            | Refusal::FormatNotAgreed { .. } => (StatusCode::CONFLICT, Reason::CommandRefused),
         };
         (status, label, self.text(known))
     }
@@ -82,7 +86,7 @@ impl Refused {
         match &self.refusal {
             Refusal::Malformed { reason } => reason.clone(),
             Refusal::UnknownKey => format!(
-                "no keys for the source contract {key}: it is not enrolled; see `quorate key \
+                "no keys for the source contract {key}: it is not enrolled; see {UNKNOWN_KEY_MARK} \
                  list`, or enroll it with `quorate key enroll`"
             ),
             Refusal::VersionNotSupported { version } => format!(

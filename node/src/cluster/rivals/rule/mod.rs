@@ -22,7 +22,7 @@ use rules::lost_cluster::{LostCluster, LostNode, Orders, StopOrder};
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::state::{Chains, EnrolledKey, NodeStatus, State};
-use serde::{Deserialize, Serialize};
+use status::Verdict;
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 
@@ -36,28 +36,6 @@ const UNKNOWN_MAX: usize = 64;
 
 /// A lost cluster gets no further nodes from cards when it has this number.
 const LOST_NODES_MAX: usize = 64;
-
-/// What this cluster does about one key on a card. Later ones weigh more.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Verdict {
-    /// The key is enabled only there, and that cluster has no majority.
-    Stranded,
-    /// The key is enabled only there.
-    Elsewhere,
-    /// It signs, and warns.
-    Warn,
-    /// It signs, and pages.
-    Page,
-    /// It leaves out the first levels that it could sign.
-    GiveWay,
-    /// It signs nothing while it gets such cards.
-    Wait,
-    /// It disables the key.
-    Disable,
-    /// It first closes the levels on the card.
-    Close,
-}
 
 /// This side of a meeting.
 #[derive(Debug)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use raft_store::replica::system_clock;
 
-use super::advice::duration;
 use crate::cluster::{View, responds};
 use crate::config::Times;
 
@@ -13,27 +12,20 @@ use crate::config::Times;
 const TOLERANCE: Duration = Duration::from_secs(5);
 
 /// Returns the time of the leader's clock, which sets the times in the replicated state.
-pub fn leader_clock(view: &View) -> Duration {
+pub(crate) fn leader_clock(view: &View) -> Duration {
     let now = system_clock()();
     let leader = view.leader.and_then(|leader| clocks(view, now).remove(&leader));
     leader.unwrap_or(now)
 }
 
-/// Returns a warning for each responding node whose clock is wrong.
-pub(super) fn warnings(view: &View, times: &Times) -> Vec<String> {
+/// Returns the responding nodes whose clock is wrong, and by how much.
+pub(super) fn off(view: &View, times: &Times) -> BTreeMap<u64, Duration> {
     let mut clocks = clocks(view, system_clock()());
     clocks.retain(|id, _| {
         let peer = view.peers.get(id);
         peer.is_none_or(|peer| responds(peer, times))
     });
-    let wrong = wrong(&clocks).into_iter().map(|(id, by)| {
-        format!(
-            "the clock of node {id} differs from all others by {}; run `timedatectl` there, and start its \
-             time service",
-            duration(by.as_secs())
-        )
-    });
-    wrong.collect()
+    wrong(&clocks)
 }
 
 /// Estimates the clock of each node. `now` is the clock of this one.

@@ -1,0 +1,35 @@
+//! Asks for the URL of the heartbeats, and tries it.
+
+use node::config::HeartbeatUrl;
+use node::exit::{Exit, ExitError};
+use node::ops::heartbeat_url;
+
+use super::talk;
+use crate::local::output::note;
+
+/// Returns the URL of the option, or asks a person for one. Either way, it has taken a heartbeat.
+pub(super) async fn url(given: Option<&str>) -> Result<Option<HeartbeatUrl>, ExitError> {
+    match given {
+        Some(text) => tried(text).await,
+        None if talk::is_script() => Ok(None),
+        None => {
+            note(
+                "\nFor alerts on your phone, create a check at healthchecks.io, with a period of\n\
+                 1 minute and a grace time of 5. It rings when Quorate stops calling its URL.",
+            );
+            talk::ask("Its ping URL", Some(LATER.to_owned()), "--heartbeat-url URL", tried).await
+        }
+    }
+}
+
+const LATER: &str = "later";
+
+async fn tried(text: &str) -> Result<Option<HeartbeatUrl>, ExitError> {
+    if text == LATER {
+        return Ok(None);
+    }
+    let url = HeartbeatUrl::try_from(text.to_owned()).map_err(|what| ExitError::new(Exit::Config, what))?;
+    heartbeat_url::request(&url).await.map_err(ExitError::failed)?;
+    talk::remark(&format!("{url} has taken a test. The check there must be green now."));
+    Ok(Some(url))
+}

@@ -1,0 +1,207 @@
+//! Collects what this node knows of its cluster, for the crate `status`. Nothing here judges.
+
+mod clocks;
+mod keys;
+mod notes;
+mod records;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft_store::disk;
+use raft_store::identity::ClusterState;
+use raft_store::replica::system_clock;
+use raft_store::state_machine::run_blocking;
+use rules::member::Member;
+use rules::state::NodeStatus;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use status::{Facts, NodeFacts, NodeReport, Role, Status};
+use tokio::time::sleep;
+
+pub(crate) use self::clocks::leader_clock;
+pub(crate) use self::keys::signed;
+use crate::cluster::{Capabilities, Cluster, View, responds};
+use crate::config::Config;
+use crate::keys::Keyring;
+use crate::metrics::{Faults, Metrics};
+use crate::peers::peer_table::PeerState;
+use crate::peers::tls_transport::silence;
+use crate::witness::Witness;
+
+/// The parts of a node that know something about the cluster.
+#[derive(Debug)]
+pub(crate) struct Observer {
+    pub(crate) config: Config,
+    pub(crate) cluster: Cluster,
+    pub(crate) keyring: Arc<Keyring>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) faults: Faults,
+    pub(crate) witness: Witness,
+    pub(crate) notes: Mutex<notes::Notes>,
+}
+
+impl Observer {
+    pub(crate) fn new(config: &Config, cluster: Cluster, keyring: Arc<Keyring>, metrics: Arc<Metrics>) -> Arc<Self> {
+        let notes = Mutex::new(notes::Notes::load(&config.data_dir));
+        let (faults, witness) = (Faults::default(), Witness::default());
+        Arc::new(Self { config: config.clone(), cluster, keyring, metrics, faults, witness, notes })
+    }
+
+    /// Exchanges notes and records with the other nodes, in the hellos. Runs until it is aborted.
+    pub(crate) async fn share(self: Arc<Self>) {
+        let mut findings = load(&self.config.data_dir.join(records::FILE)).unwrap_or_default();
+        for turn in 0.. {
+            let view = self.cluster.view().borrow().clone();
+            self.share_note(&view);
+            self.share_records(&view, &mut findings, turn);
+            sleep(self.config.times.hello_interval).await;
+        }
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        Status::of(self.facts())
+    }
+
+    pub(crate) fn facts(&self) -> Facts {
+        let (times, mut view) = (&self.config.times, self.cluster.view().borrow().clone());
+        // A node that is left alone still has the last leader.
+        view.leader = view.followed_leader(times);
+        let identity = self.cluster.data_dir().identity();
+        let joining = matches!(identity.cluster(), ClusterState::Joining(_));
+        let mut members = view.members.clone();
+        let new = view.nodes.iter().filter(|(_, node)| node.status == NodeStatus::Joining);
+        members.extend(new.map(|(id, node)| (*id, node.member.clone())));
+        let enrolled = self.enrolled(leader_clock(&view).as_secs());
+        let enabled = || enrolled.values().filter(|key| key.enabled).map(|key| key.hash);
+        let mut own = self.cluster.capabilities();
+        // Not all have reported yet whether they can sign with a key that was just enabled.
+        let is_reporting =
+            view.responding(&own, times).values().any(|it| enabled().any(|key| !it.can_sign.contains_key(&key)));
+        let is_connecting = self.is_connecting(&view);
+        own.can_sign = enabled().map(|key| (key, own.can_sign.get(&key) == Some(&true))).collect();
+        let backup = self.cluster.replica().and_then(|replica| replica.state().backup);
+        Facts {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_id: view.cluster.map(hex::encode),
+            me: view.me,
+            joining,
+            member: format!("{}#{}", self.config.peers_address, identity.fingerprint()),
+            leader: view.leader,
+            term: view.term,
+            fsync_us: microseconds(view.last_fsync),
+            nodes: members.iter().map(|(id, member)| self.node(&view, *id, member)).collect(),
+            may_fail: view.may_fail(&own, times),
+            backup_age_s: backup.map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
+            old_nodes: self.cluster.old_nodes(),
+            // Its members call a joining node before it knows them.
+            rivals: if joining { Vec::new() } else { self.cluster.rivals() },
+            settling: is_connecting || is_reporting,
+            bootstrap_on: self.bootstrap_on(&view),
+            not_watched: self.not_watched(&view),
+            is_connecting,
+            enrolled,
+            minute_ms: milliseconds(times.minute()),
+            update_balancer: self.config.baker.map(|_| self.config.update_balancer()),
+            is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),
+            heartbeats_to: self.config.heartbeat_url.as_ref().map(ToString::to_string),
+        }
+    }
+
+    fn node(&self, view: &View, id: u64, member: &Member) -> NodeReport {
+        let (own, peer) = (view.me == Some(id), view.peers.get(&id));
+        let hello = peer.and_then(|peer| peer.hello.as_ref());
+        let is_heard = own || peer.is_some_and(|peer| responds(peer, &self.config.times) && !peer.has_ended());
+        let capabilities = match own {
+            true => self.cluster.capabilities(),
+            false => hello.map(Capabilities::of).unwrap_or_default(),
+        };
+        let call_error = peer.and_then(|peer| peer.call_error.clone());
+        let facts = NodeFacts {
+            note: self.note_of(view, id).unwrap_or_default(),
+            distrusts_us: peer.and_then(PeerState::distrusts_us_because).map(str::to_owned),
+            stuck: view.stuck.get(&id).copied(),
+            unreachable: view.members.keys().copied().filter(|to| !view.reaches(id, *to)).collect(),
+            disk: capabilities.disk,
+            clock_off_s: clocks::off(view, &self.config.times).get(&id).map(Duration::as_secs),
+        };
+        NodeReport {
+            id,
+            name: self.name_of(&facts.note, id, member.fingerprint),
+            address: match hello {
+                Some(hello) => hello.address.clone(),
+                None if own => self.config.peers_address.clone(),
+                None => member.address.clone(),
+            },
+            fingerprint: member.fingerprint,
+            role: match is_heard {
+                true if view.leader == Some(id) => Role::Leader,
+                true => Role::Follower,
+                false => Role::Unknown,
+            },
+            // Before the first membership, every member is joining.
+            status: view.nodes.get(&id).map_or(NodeStatus::Joining, |node| node.status),
+            votes: view.voters.contains(&id),
+            version: if own { Some(env!("CARGO_PKG_VERSION").to_owned()) } else { hello.map(|it| it.version.clone()) },
+            applied: if own { view.applied } else { hello.and_then(|hello| hello.applied) },
+            boot: if own { Some(self.cluster.data_dir().boot().counter) } else { hello.map(|it| it.boot.counter) },
+            hello_ms: peer.and_then(PeerState::age).map(milliseconds),
+            untrusted_because: peer.and_then(|peer| peer.untrusted_because.clone()),
+            silence: call_error.as_deref().and_then(silence),
+            error: facts.distrusts_us.clone().or(call_error),
+            can_sign: capabilities.can_sign,
+            draining: capabilities.draining,
+            power: capabilities.power,
+            formats: match own {
+                true => (1..=rules::command::FORMAT).collect(),
+                false => hello.map(|hello| hello.formats.clone()).unwrap_or_default(),
+            },
+            facts,
+        }
+    }
+
+    /// Returns whether this node has just started, and not all others have accepted it yet.
+    fn is_connecting(&self, view: &View) -> bool {
+        let times = &self.config.times;
+        let knows_all = view.leader.is_some() && view.responding_voters(times).count() == view.voters.len();
+        let is_accepted =
+            |id: &u64| view.trusted_by(*id).len() == view.voters.len() && view.reached_by(*id) == view.voters;
+        // Waiting does not bring back a process that has ended.
+        let is_new = self.metrics.uptime() < times.hello_interval.saturating_mul(20)
+            && !view.peers.values().any(PeerState::has_ended);
+        view.cluster.is_some() && is_new && !(knows_all && view.voters.iter().all(is_accepted))
+    }
+
+    /// Returns the addresses of the members that a new cluster waits for.
+    fn bootstrap_on(&self, view: &View) -> Vec<String> {
+        let ClusterState::Bound(binding) = self.cluster.data_dir().cluster() else {
+            return Vec::new();
+        };
+        let is_new = view.leader.is_none() && view.applied.is_none();
+        let is_missing =
+            |id: &u64| *id != binding.me && view.peers.get(id).and_then(PeerState::trusted_hello).is_none();
+        binding.members.iter().filter(|(id, _)| is_new && is_missing(id)).map(|(_, it)| it.address.clone()).collect()
+    }
+}
+
+pub(crate) fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns `None` for a time that was not measured yet.
+fn microseconds(time: Duration) -> Option<u64> {
+    (!time.is_zero()).then(|| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+}
+
+/// Reads a file that decides nothing about signatures. The node works without it.
+pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let read = serde_json::from_slice(&std::fs::read(path).ok()?);
+    read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file")).ok()
+}
+
+pub(crate) fn store(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
+    let bytes = serde_json::to_vec(value)?;
+    run_blocking(|| disk::write_atomically(path, &[&bytes]))
+}

@@ -1,0 +1,117 @@
+//! Writes the note of this node, and reads those of the others.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
+use std::time::Duration;
+
+use rules::member::Fingerprint;
+use status::{Fault, Note};
+use tokio::time::Instant;
+
+use super::{Observer, load, microseconds, milliseconds, store};
+use crate::cluster::View;
+use crate::config::node_name;
+
+/// The tag of a [`Note`] in a hello.
+const TAG: u8 = 0;
+
+/// The file with the names of the other nodes, so that a dead one keeps its name.
+const FILE: &str = "names.json";
+
+/// A client that has sent no health check for so long is forgotten.
+const SILENCE: Duration = Duration::from_secs(60);
+const CLIENTS_MAX: usize = 16;
+
+/// How long a node shows its requests without a signature, and how long it sends them. There are two hellos a second.
+const SHOWN: Duration = Duration::from_secs(24 * 3600);
+const SENT: Duration = Duration::from_secs(600);
+/// The number of such requests, and of errors of keystores, in a note.
+const LISTED_MAX: usize = 10;
+
+/// The longest round trip without a warning. Up to 300 ms, the tests cover it, and the load balancers connect in time.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
+
+/// What this node has noted.
+#[derive(Debug)]
+pub(crate) struct Notes {
+    names: BTreeMap<Fingerprint, String>,
+    checks: BTreeMap<IpAddr, (u32, Instant)>,
+    /// When Prometheus has last read the metrics.
+    pub(crate) scraped_at: Option<Instant>,
+}
+
+impl Notes {
+    pub(super) fn load(dir: &Path) -> Self {
+        Self { names: load(&dir.join(FILE)).unwrap_or_default(), checks: BTreeMap::new(), scraped_at: None }
+    }
+
+    /// Counts a health check.
+    pub(crate) fn checked_by(&mut self, client: IpAddr) {
+        let before = self.checks.remove(&client).map_or(0, |(count, _)| count);
+        if self.checks.len() < CLIENTS_MAX {
+            self.checks.insert(client, (before.saturating_add(1), Instant::now()));
+        }
+    }
+}
+
+impl Observer {
+    fn own_note(&self, view: &View, unsigned_within: Duration) -> Note {
+        let keystores = self.keyring.errors().into_iter().take(LISTED_MAX).map(|error| Fault::Keystore { error });
+        let faults = self.faults.all().into_iter().chain(keystores).collect();
+        let (mut notes, recent) = (self.notes.lock(), self.metrics.recent.lock());
+        notes.checks.retain(|_, (_, at)| at.elapsed() < SILENCE);
+        let peers = || view.peers.iter().filter(|(_, peer)| peer.last_trip().is_some());
+        Note {
+            name: self.config.name.clone(),
+            checks: notes.checks.iter().map(|(client, (count, _))| (*client, *count)).collect(),
+            settings: self.config.common_settings(),
+            is_scraped: notes.scraped_at.is_some_and(|at| at.elapsed() < SENT),
+            faults,
+            unsigned: recent.unsigned(unsigned_within, LISTED_MAX),
+            speed: recent.speed(),
+            fsync_us: microseconds(view.last_fsync),
+            trips_ms: peers().map(|(id, peer)| (*id, milliseconds(peer.round_trip()))).collect(),
+            far: peers().filter(|(_, peer)| peer.is_farther_than(ROUND_TRIP_MAX)).map(|(id, _)| *id).collect(),
+        }
+    }
+
+    pub(super) fn note_of(&self, view: &View, id: u64) -> Option<Note> {
+        if view.me == Some(id) {
+            return Some(self.own_note(view, SHOWN));
+        }
+        let peer = view.peers.get(&id)?;
+        let mut note: Note = serde_json::from_slice(peer.hello.as_ref()?.more.get(&TAG)?).ok()?;
+        for unsigned in &mut note.unsigned {
+            unsigned.last.age_s = unsigned.last.age_s.saturating_add(peer.age()?.as_secs());
+        }
+        Some(note)
+    }
+
+    /// Returns the name of a node. Until its first hello, that is the stored one.
+    pub(super) fn name_of(&self, note: &Note, id: u64, key: Fingerprint) -> String {
+        let name = match *note == Note::default() {
+            true => self.notes.lock().names.get(&key).cloned(),
+            false => note.name.as_deref().and_then(|name| node_name(name).ok()),
+        };
+        name.unwrap_or_else(|| format!("n{id}"))
+    }
+
+    /// Puts this node's note into its hellos, and stores the names in those of the others.
+    pub(super) fn share_note(&self, view: &View) {
+        let is_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
+            .is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable);
+        self.faults.set("address", is_gone.then_some(Fault::AddressGone));
+        self.cluster.add_to_hellos(TAG, serde_json::to_vec(&self.own_note(view, SENT)).unwrap_or_default());
+        let names = view.members.iter().filter_map(|(id, member)| {
+            let name = self.name_of(&self.note_of(view, *id).unwrap_or_default(), *id, member.fingerprint);
+            (name != format!("n{id}")).then_some((member.fingerprint, name))
+        });
+        let names: BTreeMap<_, _> = names.collect();
+        if !view.members.is_empty() && std::mem::replace(&mut self.notes.lock().names, names.clone()) != names {
+            let stored = store(&self.config.data_dir.join(FILE), &names);
+            stored.unwrap_or_else(|error| tracing::warn!(%error, "cannot store the names of the nodes"));
+        }
+    }
+}

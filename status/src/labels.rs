@@ -1,0 +1,141 @@
+//! The names that scripts and metrics use. None of them ever changes.
+
+use serde::{Deserialize, Serialize};
+
+macro_rules! labels {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $text:literal,)+ }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+        pub enum $name {
+            $(#[doc = $text] #[serde(rename = $text)] $variant,)+
+            /// One of a later version.
+            #[serde(other, rename = "other")]
+            Other,
+        }
+
+        impl $name {
+            /// All that this version has.
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            /// Returns the name.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $text,)+ Self::Other => "other" }
+            }
+        }
+    };
+}
+
+/// What a problem costs. The first is the most expensive.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cost {
+    /// The baker can get slashed.
+    Stake,
+    /// It loses rewards.
+    Now,
+    /// It will at the next failure, or on a known day.
+    Soon,
+    /// It will if more goes wrong.
+    Later,
+    /// The baking is safe without it.
+    Little,
+    /// It is only a hint, which does not change the exit code of `quorate check`.
+    Nothing,
+}
+
+labels! {
+    /// The kind of a problem. Of two with the same cost, the earlier one is more likely the cause.
+    Code {
+        OtherSigner = "other_signer",
+        Rival = "rival",
+        Denounced = "denounced",
+        OldNode = "old_node",
+        NoCluster = "no_cluster",
+        Starting = "starting",
+        Stopping = "stopping",
+        NewAddress = "new_address",
+        OtherVersion = "other_version",
+        NoMajority = "no_majority",
+        NotTrusted = "not_trusted",
+        NodeSilent = "node_silent",
+        DiskHangs = "disk_hangs",
+        LinkCut = "link_cut",
+        NodeBehind = "node_behind",
+        NoLeader = "no_leader",
+        KeyDisabled = "key_disabled",
+        NoKey = "no_key",
+        KeyMissing = "key_missing",
+        Deactivated = "deactivated",
+        KeyNeeded = "key_needed",
+        Certificate = "certificate",
+        UnknownMessage = "unknown_message",
+        Refused = "refused",
+        BakerSilent = "baker_silent",
+        Conflict = "conflict",
+        Missed = "missed",
+        NoSpare = "no_spare",
+        Balancer = "balancer",
+        NewProtocol = "new_protocol",
+        DiskFull = "disk_full",
+        DiskSlow = "disk_slow",
+        TooFar = "too_far",
+        Battery = "battery",
+        Clock = "clock",
+        Setting = "setting",
+        SettingsDiffer = "settings_differ",
+        VersionsDiffer = "versions_differ",
+        NotWatched = "not_watched",
+        NotSigned = "not_signed",
+        OneNode = "one_node",
+        NotAsked = "not_asked",
+        CannotVote = "cannot_vote",
+        NoBackup = "no_backup",
+        NoAlert = "no_alert",
+    }
+}
+
+labels! {
+    /// Why a request got no signature: the refusals, then the failures.
+    Reason {
+        AboveHead = "above_head",
+        BadAuthentication = "bad_authentication",
+        BallotNotAllowed = "ballot_not_allowed",
+        BelowFirstLevel = "below_first_level",
+        BelowWatermark = "below_watermark",
+        ChainNotAllowed = "chain_not_allowed",
+        Closed = "closed",
+        CompanionKey = "companion_key",
+        Conflict = "conflict",
+        Disabled = "disabled",
+        KindNotAllowed = "kind_not_allowed",
+        Malformed = "malformed",
+        NeverGranted = "never_granted",
+        NoFirstLevel = "no_first_level",
+        NotAuthenticated = "not_authenticated",
+        NotBlsKey = "not_bls_key",
+        OperationNotAllowed = "operation_not_allowed",
+        Overtaken = "overtaken",
+        PlainHttp = "plain_http",
+        TooFarAhead = "too_far_ahead",
+        TooManyChains = "too_many_chains",
+        UnknownKey = "unknown_key",
+        UnsupportedVersion = "unsupported_version",
+        CommandRefused = "command_refused",
+        NoLeader = "no_leader",
+        NotLeader = "not_leader",
+        Timeout = "timeout",
+        Stopped = "stopped",
+        CannotSign = "cannot_sign",
+        Overloaded = "overloaded",
+        StatesDiffer = "states_differ",
+        LostClusterSigns = "lost_cluster_signs",
+        InternalError = "internal_error",
+    }
+}
+
+impl Reason {
+    /// Returns whether Quorate could not decide. Otherwise, it has decided not to sign.
+    pub fn is_failure(self) -> bool {
+        self >= Self::NoLeader
+    }
+}

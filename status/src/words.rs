@@ -1,0 +1,32 @@
+//! Puts times, addresses and lists into words.
+
+/// Formats a duration in its largest unit.
+pub fn duration(seconds: u64) -> String {
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    match units.into_iter().find(|(unit, _)| seconds.checked_div(*unit) >= Some(2)) {
+        Some((unit, name)) => format!("{} {name}", seconds.checked_div(unit).unwrap_or(0)),
+        None => count(seconds, "second"),
+    }
+}
+
+/// Returns `HOST:PORT` as people type it: without the usual port, and then without brackets.
+pub fn short(address: &str) -> &str {
+    address.strip_suffix(":7101").map_or(address, |host| host.trim_matches(['[', ']']))
+}
+
+/// Joins names with "and".
+pub fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
+    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(" and ")
+}
+
+/// Begins a text with a capital. It must not begin with a name.
+pub fn capital(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(chars).collect()
+}
+
+/// Returns a number with its noun.
+pub(crate) fn count(number: impl Into<u64>, noun: &str) -> String {
+    let number = number.into();
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

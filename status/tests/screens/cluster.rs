@@ -1,0 +1,150 @@
+//! The facts of a healthy cluster, and the usual changes to them.
+
+use rules::member::{Fingerprint, Power};
+use rules::state::{Chains, KeyRole, NodeStatus, Policy, SignatureMode};
+use status::{
+    Baker, BakerKey, Facts, KeyFacts, NodeFacts, NodeReport, Note, Reason, Role, Speed, Unsigned, UnsignedRequest,
+};
+use tezos::{ChainId, Digest, Kind, Level, PublicKeyHash};
+
+pub(crate) const HEAD: u32 = 15_300_910;
+
+pub(crate) fn level(number: u32) -> Level {
+    Level::new(number).unwrap()
+}
+
+pub(crate) fn hash(number: u32) -> PublicKeyHash {
+    let mut bytes = [0; PublicKeyHash::LEN];
+    bytes[1..].copy_from_slice(&Digest::of(&number.to_be_bytes()).0[..20]);
+    PublicKeyHash::from_bytes(&bytes).unwrap()
+}
+
+pub(crate) fn key(number: u32) -> KeyFacts {
+    let (hash, role) = (hash(number), KeyRole::Consensus);
+    let policy = Policy {
+        role,
+        signatures: SignatureMode::Deterministic,
+        kinds: Kind::ALL.iter().copied().collect(),
+        operations: [].into(),
+        ballots: [].into(),
+        chains: Chains::Listed([(ChainId::MAINNET, level(1))].into()),
+        authorized_keys: Vec::new(),
+    };
+    KeyFacts {
+        hash,
+        enabled: true,
+        policy,
+        generation: 1,
+        enrolled_s: 1_000_000,
+        chain: Some(ChainId::MAINNET),
+        first_level: None,
+        head: Some((level(HEAD), 2)),
+        signed: [(Kind::Attestation, (level(HEAD), 2)), (Kind::Block, (level(HEAD - 9), 56))].into(),
+        attested: (HEAD - 200..=HEAD).filter(|it| it % 17 != 3).map(level).collect(),
+        baked: vec![level(HEAD - 9)],
+        attestations: 9812,
+        blocks: (2, Some(2)),
+        is_partial: false,
+        missed: Some(3),
+        missed_s: Some(5000),
+        missing: 0,
+        denunciations: 0,
+        other_signer: None,
+        baker: Some(Baker {
+            address: self::hash(5000),
+            keys: vec![BakerKey { hash, role, pending: None }],
+            is_deactivated: false,
+        }),
+        adoption: None,
+    }
+}
+
+pub(crate) fn healthy(size: u8) -> Facts {
+    let node = |(number, name): (u8, &str)| {
+        let settings = [("[times]", "{}"), ("heartbeat_url", "1234"), ("octez_node", "mainnet")];
+        let note = Note {
+            checks: [([10, 0, 0, 10].into(), 500)].into(),
+            settings: settings.map(|(name, mark)| (name.to_owned(), mark.to_owned())).into(),
+            speed: Speed { signed: 400, total_us: 8_400_000, slowest_us: 140_000 },
+            fsync_us: Some(400 * u64::from(number)),
+            trips_ms: (1..=5).map(|other| (other, 9 * other * u64::from(number))).collect(),
+            ..Note::default()
+        };
+        NodeReport {
+            id: number.into(),
+            name: name.to_owned(),
+            address: format!("10.0.0.{number}:7101"),
+            fingerprint: Fingerprint([number; 32]),
+            role: if number == 1 { Role::Leader } else { Role::Follower },
+            status: NodeStatus::Voter,
+            votes: true,
+            version: Some("0.7.0".to_owned()),
+            applied: Some(572),
+            boot: Some(1),
+            hello_ms: (number != 2).then_some(120),
+            untrusted_because: None,
+            error: None,
+            silence: None,
+            can_sign: [(hash(0), true)].into(),
+            draining: false,
+            power: Power::Unknown,
+            formats: vec![1, 2],
+            facts: NodeFacts { note, ..NodeFacts::default() },
+        }
+    };
+    Facts {
+        version: "0.7.0".to_owned(),
+        cluster_id: Some("c1".to_owned()),
+        me: Some(2),
+        member: "10.0.0.2:7101#0202".to_owned(),
+        leader: Some(1),
+        term: 4,
+        nodes: (1..=size).zip(["berlin", "paris", "ohio", "tokyo", "lima"]).map(node).collect(),
+        may_fail: Some((size / 2).into()),
+        backup_age_s: Some(10_800),
+        enrolled: [(hash(0), key(0))].into(),
+        minute_ms: 60_000,
+        update_balancer: Some(["curl ...".to_owned(), "systemctl restart haproxy".to_owned()]),
+        ..Facts::default()
+    }
+}
+
+pub(crate) fn the_key(facts: &mut Facts) -> &mut KeyFacts {
+    facts.enrolled.get_mut(&hash(0)).unwrap()
+}
+
+/// Returns a node that no longer counts as a spare.
+pub(crate) fn sick(facts: &mut Facts, id: usize) -> &mut NodeReport {
+    facts.may_fail = facts.may_fail.and_then(|count| count.checked_sub(1));
+    facts.leader = facts.leader.filter(|_| facts.may_fail.is_some());
+    &mut facts.nodes[id - 1]
+}
+
+pub(crate) fn dead(facts: &mut Facts, id: usize) -> &mut NodeReport {
+    let node = sick(facts, id);
+    (node.role, node.hello_ms) = (Role::Unknown, Some(540_000));
+    node
+}
+
+/// Lets the last attestation be so many seconds old. The chain counts the later ones as missed.
+pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
+    let (key, last) = (the_key(facts), level(HEAD - seconds / 6));
+    key.signed.insert(Kind::Attestation, (last, seconds.into()));
+    key.attested.retain(|level| *level <= last);
+    key.missed_s = Some(30);
+}
+
+/// Lets the first node give this answer to the last attestations.
+pub(crate) fn answered<'a>(facts: &'a mut Facts, reason: Reason, count: u32, text: &str) -> &'a mut Unsigned {
+    let (kind, text, sender) = ("attestation".to_owned(), text.to_owned(), "10.0.0.10".to_owned());
+    let all = &mut facts.nodes[0].facts.note.unsigned;
+    all.push(Unsigned {
+        last: UnsignedRequest { reason, kind, key: Some(hash(0)), text, sender, count: count.into(), age_s: 3 },
+        asked: hash(0),
+        generation: Some(1),
+        kind: Some(Kind::Attestation),
+        in_a_row: count.into(),
+        levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
+    });
+    all.last_mut().unwrap()
+}
