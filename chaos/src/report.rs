@@ -1,12 +1,12 @@
-//! Writes the results as Markdown. `make chaos` copies that to `docs/reliability.md`.
+//! Writes the results as Markdown. `make chaos` copies that to `docs/dev/reliability.md`.
 
 use std::collections::BTreeMap;
 
 use crate::results::{Broken, Results, ScenarioOutcome, ScenarioResult, Summary};
 
 const INTRODUCTION: &str = "\
-`make chaos` writes this page. [How the fault tests work, and what they cannot show](dev/chaos.md). They run a debug build beside other work, so
-their times are longer than [those of the package](dev/performance.md).";
+`make chaos` writes this page. [How the fault tests work, and what they cannot show](chaos.md). They run a debug build beside other work, so
+their times are longer than [those of the package](performance.md).";
 
 const SCENARIOS: &str = "\
 Three processes run on disks that lose what was not fsynced, while two bakers send contradicting requests.
