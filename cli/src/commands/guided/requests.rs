@@ -45,7 +45,7 @@ pub(super) async fn authorized(
     }
     note(&match keys.is_empty() {
         true if may_ask || !given.is_empty() => EVERYBODY.to_owned(),
-        true => format!("WARNING: {EVERYBODY}\nSee \"Signed requests\" in threats.md, and `--authorized-key`."),
+        true => format!("WARNING: {EVERYBODY}\nSee \"Signed requests\" in install.md, and `--authorized-key`."),
         false => format!("Only {} may ask for signatures.", and(keys.iter().map(PublicKey::hash))),
     });
     Ok(keys)
