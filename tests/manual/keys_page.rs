@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/keys.md` on an installed machine, with the sandbox of the real unit and a TPM in software.
+//! Runs the commands of `docs/keys.md` and `docs/hsm.md` on an installed machine, with the real unit and a TPM in software.
 
 use tezos::{Curve, PublicKey, SecretKey};
 
@@ -36,7 +36,7 @@ systemd-ask-password() { echo "typed-${#1}"; }
 "#;
 
 fn step(words: &str) -> &'static str {
-    block_after(include_str!("../../docs/keys.md"), words)
+    block_after(concat!(include_str!("../../docs/keys.md"), include_str!("../../docs/hsm.md")), words)
 }
 
 async fn installed() -> Option<Machine> {

@@ -39,7 +39,7 @@ async fn copying_an_ed25519_key_from_softhsm_is_an_error() {
     let Some(tokens) = Tokens::new() else { return };
     let error = send(&tokens, Curve::Ed25519).await.unwrap_err();
     assert!(error.what.contains("CKR_KEY_NOT_WRAPPABLE"), "{error}");
-    assert!(error.what.contains("docs/keys.md"), "{error}");
+    assert!(error.what.contains("docs/hsm.md"), "{error}");
 }
 
 #[tokio::test]

@@ -138,7 +138,7 @@ pub(crate) fn own() -> Option<Device> {
     }
     let text = std::env::var("QUORATE_TOKEN").ok()?;
     let own: Own = serde_json::from_str(&text)
-        .unwrap_or_else(|error| panic!("QUORATE_TOKEN is wrong at column {}; see docs/keys.md", error.column()));
+        .unwrap_or_else(|error| panic!("QUORATE_TOKEN is wrong at column {}; see docs/hsm.md", error.column()));
     let mut device = Device::new(own.module);
     device.label = own.label;
     device.pin = own.pin;

@@ -119,7 +119,7 @@ impl Inbox {
     ) -> Result<Receipt> {
         let files =
             key_files(config).next().ok_or("it has no key files; run `quorate key import` or `quorate key seal` there");
-        let token = tokens(config).next().ok_or("it has no HSM; add one as keys.md says, then run `quorate key send`");
+        let token = tokens(config).next().ok_or("it has no HSM; add one as hsm.md says, then run `quorate key send`");
         let other_key = "it got another key than the offered one";
         match step {
             Delivery::OfferFile => {
