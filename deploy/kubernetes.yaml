@@ -3,7 +3,7 @@
 # We ran the pods with podman, not on a Kubernetes cluster. The rest was only validated, with the schemas of Kubernetes 1.37.
 #
 # The nodes decide together what may be signed. So nothing here is needed for safety: neither the services nor the disruption budget.
-# Only the volumes matter. Never restore one from a snapshot: replace the node, as docs/by-hand.md says.
+# Only the volumes matter. Never restore one from a snapshot: replace the node, as docs/operations.md says.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: quorate }

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/by-hand.md` that change a cluster.
+//! Runs the commands of `docs/operations.md` that change a cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::support::manual::shell_blocks;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{World, attestation, insist, level_round, quorate};
 
-const PAGE: &str = include_str!("../../docs/by-hand.md");
+const PAGE: &str = include_str!("../../docs/operations.md");
 
 /// The shell blocks of the page, and the values of its variables.
 struct Page {

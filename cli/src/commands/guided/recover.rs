@@ -81,7 +81,7 @@ pub(super) async fn leave(
 pub(super) async fn check_levels(old: &OldCluster, chain: &OctezNode) -> Result<(), ExitError> {
     let first = FirstLevels { heads: [chain.head().await?].into(), given: Vec::new(), margin: MARGIN };
     old.enrollments(first).map(drop).map_err(|error| {
-        ExitError::failed(format!("{UNCHANGED} This needs `quorate cluster recover`, see by-hand.md:\n{error}"))
+        ExitError::failed(format!("{UNCHANGED} This needs `quorate cluster recover`, see operations.md:\n{error}"))
     })
 }
 
