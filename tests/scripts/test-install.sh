@@ -184,7 +184,7 @@ echo "installed after $(($(date +%s) - started)) s"
 sign() { # sign LEVEL: asks for an attestation through the load balancer
 	local message signature
 	message=137a06a770$(printf 'b5%.0s' $(seq 32))150000$(printf %08x "$1")00000000$(printf '5a%.0s' $(seq 32))
-	signature=$(cd tests/moving_in && python3 -Bc 'import octez, sys; print(octez.sign_request(sys.argv[1], sys.argv[2], bytes.fromhex(sys.argv[3])))' \
+	signature=$(cd tests/manual/moving_in && python3 -Bc 'import octez, sys; print(octez.sign_request(sys.argv[1], sys.argv[2], bytes.fromhex(sys.argv[3])))' \
 		"${signer:-$request_secret}" $key "$message")
 	on baker "curl -fsS -H content-type:application/json -d '\"$message\"' ${url:-http://127.0.0.1:6732}/keys/$key?authentication=$signature" |
 		grep -q '"signature":"edsig'

@@ -3,10 +3,20 @@
 //! A [`Signer`] signs only the message that a grant or a permit owns. A [`Keystore`] has signers, and
 //! perhaps shares of keys that no node has.
 //!
-//! `docs/dev/architecture.md` says how to add a kind of keystore.
-//!
 //! **Invariant:** no function signs bytes that a caller chooses. Functions that take a message and
 //! a key are private to the signer that took the message out of a grant or a permit.
+//!
+//! # To add a kind of keystore
+//!
+//! An example is a cloud service without a PKCS#11 library.
+//!
+//! 1. Write a file like `token.rs`, which implements `Signer` and `Keystore`. `Signer::deterministic` must return
+//!    `false`, unless every node always makes the same signature. A signer must give up after `sign_timeout`. While it
+//!    cannot sign, `Keystore::signer` must return an error, so that another node becomes the leader.
+//! 2. Add its settings to `Table` in `node/src/config/keystore/mod.rs` and to `deploy/node.toml`. Add a variant to
+//!    `Backend` and `KeystoreConfig`, and read it in `Table::check`, which also lists the settings that other kinds
+//!    must not have.
+//! 3. Start it in `Keyring::start`, in `keyring/mod.rs`. The compiler then shows the other places.
 
 pub mod credential;
 pub mod delivery;
