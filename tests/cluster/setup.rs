@@ -23,7 +23,10 @@ const BAKER: &str = "
     Address of your octez-node: «10.0.0.10»
       Mainnet, level 8012341
     Address of your baker (tz...): «$BAKER»
-      It signs with this key itself.";
+      It signs with this key itself.
+    For alerts on your phone, create a check at healthchecks.io, with a period of
+    1 minute and a grace time of 5. It rings when Quorate stops calling its URL.
+    Its ping URL [later]: «»";
 
 const SECRET: &str = "
     Its secret key (paste it; nothing is shown): «$SECRET»

@@ -11,7 +11,10 @@ use std::process::Command;
 
 use cli::dev::config::Plan;
 use cli::dev::process::NodeProcess;
+use node::exit::Exit;
 use node::http_client;
+use rules::command::AUTHORIZED_KEYS_MAX;
+use rules::state::{CHAINS_MAX, KEYS_MAX};
 use rustix::process::Signal;
 use serde_json::Value;
 use tezos::Curve;
@@ -67,13 +70,61 @@ async fn every_released_field_route_and_metric_exists_r34() {
         let missing: Vec<&str> = missing.collect();
         assert!(missing.is_empty(), "{} had {missing:#?}", release.display());
     }
+    check_reference(&found);
     if let Some(folder) = env::var_os(NEW) {
         // Whether there is a warning depends on the moment.
-        found.retain(|name, _| !name.ends_with(".warnings[]"));
+        found.retain(|name, _| !name.ends_with(".warnings[]") && !name.contains(".problems[]"));
         let lines = found.iter().map(|(name, kind)| format!("{name} {kind}\n"));
         fs::write(Path::new(&folder).join("outputs.txt"), lines.collect::<String>()).unwrap();
         pack(&world, Path::new(&folder)).await;
     }
+}
+
+/// Checks that `docs/reference.md` has everything that the program shows, and no other metric or problem.
+fn check_reference(found: &Outputs) {
+    let section = |title: &str| {
+        let (_, rest) = include_str!("../../docs/reference.md").split_once(&format!("\n## {title}\n")).unwrap();
+        let words = rest.split("\n## ").next().unwrap().split('`').skip(1).step_by(2);
+        words.map(str::to_owned).collect::<BTreeSet<_>>()
+    };
+    let [routes, metrics, json, events] = ["Routes", "Metrics", "JSON", "Audit events"].map(section);
+    let mut missing = BTreeSet::new();
+    let mut needs =
+        |listed: &BTreeSet<String>, name: &str| missing.extend((!listed.contains(name)).then(|| name.to_owned()));
+    let mut scraped = BTreeSet::new();
+    for name in found.keys() {
+        let (source, path) = name.split_once(": ").unwrap_or((name, ""));
+        if name.starts_with("quorate_") {
+            let metric = name.split('{').next().unwrap();
+            let base = ["_bucket", "_count", "_sum"].iter().find_map(|end| metric.strip_suffix(end)).unwrap_or(metric);
+            needs(&metrics, base);
+            scraped.insert(base);
+            continue;
+        } else if let Some(event) = source.strip_prefix("audit ") {
+            needs(&events, event);
+        } else if source.starts_with("GET ") {
+            needs(&routes, &source.split(' ').take(2).collect::<Vec<_>>().join(" "));
+        }
+        let field = path.rsplit('.').next().unwrap().trim_end_matches("[]");
+        if path.starts_with('.') && field.starts_with(char::is_alphabetic) {
+            needs(&json, field);
+        }
+    }
+    assert!(missing.is_empty(), "docs/reference.md lacks {missing:?}");
+    let invented: Vec<_> =
+        metrics.iter().filter(|it| it.starts_with("quorate_") && !scraped.contains(it.as_str())).collect();
+    assert!(invented.is_empty(), "no node has {invented:?}");
+    let codes = status::Code::ALL.iter().map(|code| code.name().to_owned());
+    assert_eq!(section("Problems"), codes.collect());
+    let exits = [Exit::Failed, Exit::Config, Exit::Damaged, Exit::Identity, Exit::Io, Exit::Password];
+    assert_eq!(section("Exit codes"), exits.iter().map(|exit| exit.code().to_string()).collect());
+    let limits = include_str!("../../docs/reference.md").replace(',', "");
+    for (limit, name) in
+        [(KEYS_MAX, "KEYS_MAX"), (CHAINS_MAX, "CHAINS_MAX"), (AUTHORIZED_KEYS_MAX, "AUTHORIZED_KEYS_MAX")]
+    {
+        assert!(limits.contains(&format!("| {limit} | `{name}` |")), "{name} is {limit}");
+    }
+    assert!(limits.contains(&format!("entries up to {} ", rules::command::FORMAT)));
 }
 
 /// Node 3 uses HTTPS, which has its own metric.

@@ -160,6 +160,7 @@ person() {
 	local asked machine
 	asked=$(date +%s%3N)
 	answer 'your baker \(' "$key"
+	answer 'Its ping URL' later
 	answer 'nothing is shown' "$(cat "$dir/secret")"
 	answer 'Its public key' $request_key
 	answer 'after a reboot' yes

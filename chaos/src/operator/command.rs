@@ -71,10 +71,11 @@ pub(super) fn terminal(line: &str) -> io::Result<Said> {
         if now != text {
             (text, changed) = (now, Instant::now());
         }
-        let questions = text.matches("(yes/no)").count();
+        let questions = text.matches("(yes/no)").chain(text.matches("[later]")).count();
         if questions > answered {
             answered = questions;
-            keys.write_all(b"yes\n").ok();
+            let wants_url = text.rfind("[later]") > text.rfind("(yes/no)");
+            keys.write_all(if wants_url { b"\n" } else { b"yes\n" }).ok();
         }
         let waits = text.ends_with(": ") || text.contains("Waiting until the chain shows no signature");
         let has_ended = !matches!(child.try_wait(), Ok(None));

@@ -8,10 +8,10 @@ use super::talk;
 use crate::local::output::note;
 
 /// Returns the URL of the option, or asks a person for one. Either way, it has taken a heartbeat.
-pub(super) async fn url(given: Option<&str>) -> Result<Option<HeartbeatUrl>, ExitError> {
+pub(super) async fn url(given: Option<&str>, yes: bool) -> Result<Option<HeartbeatUrl>, ExitError> {
     match given {
         Some(text) => tried(text).await,
-        None if talk::is_script() => Ok(None),
+        None if yes || talk::is_script() => Ok(None),
         None => {
             note(
                 "\nFor alerts on your phone, create a check at healthchecks.io, with a period of\n\

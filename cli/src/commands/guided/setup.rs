@@ -123,7 +123,7 @@ impl Setup {
             true => None,
             false => Some(Baker::ask(&chain, add.baker, None).await?),
         };
-        let url = alerts::url(self.heartbeat_url.as_deref()).await?;
+        let url = alerts::url(self.heartbeat_url.as_deref(), add.yes).await?;
         settings::write(
             machine,
             &name,
@@ -146,10 +146,7 @@ impl Setup {
             let chain = chain.as_ref().or(config.octez_node.as_ref());
             changes::check_baker(machine, chain, baker).await?;
         }
-        let url = match self.heartbeat_url.as_deref() {
-            None => None,
-            given => alerts::url(given).await?,
-        };
+        let url = alerts::url(self.heartbeat_url.as_deref(), true).await?;
         let secret = |url: Option<HeartbeatUrl>| url.map(|url| url.secret().to_string());
         let text = |baker: Option<tezos::PublicKeyHash>| baker.map(|baker| baker.to_string());
         let setting = |node: Option<OctezNode>| node.as_ref().map(OctezNode::setting);
