@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use crate::words::short;
-use crate::{Finding, Note, OldNode, Reason, Rival, Unsigned};
+use crate::{Fault, Finding, Note, OldNode, Reason, Rival, Unsigned};
 
 /// The time between two levels on Mainnet.
 pub const LEVEL_S: u64 = 6;
@@ -54,6 +54,9 @@ pub struct Facts {
     /// Whether this node has just started, and not all others have accepted it yet.
     #[serde(skip)]
     pub is_connecting: bool,
+    /// What the parts of this node report. In a cluster, its note has them too.
+    #[serde(skip)]
+    pub faults: Vec<Fault>,
     /// Every enrolled key.
     #[serde(skip)]
     pub enrolled: BTreeMap<PublicKeyHash, KeyFacts>,
@@ -337,12 +340,21 @@ impl KeyFacts {
 
     /// Returns whether it should make blocks and attestations now.
     pub(crate) fn bakes(&self) -> bool {
-        let has_rights = self.baker.as_ref().is_none_or(|baker| baker.signs_with(self.hash));
-        self.enabled && self.policy.role != KeyRole::Companion && has_rights
+        let has_rights =
+            self.baker.as_ref().is_none_or(|baker| baker.signs_with(self.hash)) || self.has_attested_since();
+        self.enabled && self.policy.role != KeyRole::Companion && !self.policy.kinds.is_empty() && has_rights
+    }
+
+    /// Returns whether it has attested since the octez-node has last answered, which may be long ago.
+    fn has_attested_since(&self) -> bool {
+        self.signed
+            .get(&Kind::Attestation)
+            .zip(self.head)
+            .is_some_and(|((_, signed_s), (_, head_s))| *signed_s < head_s)
     }
 
     /// Returns the cycle in which it becomes active, if it is pending.
     pub(crate) fn pending(&self) -> Option<u32> {
-        self.baker.as_ref()?.keys.iter().find(|it| it.hash == self.hash)?.pending
+        self.baker.as_ref()?.keys.iter().find(|it| it.hash == self.hash && !self.has_attested_since())?.pending
     }
 }

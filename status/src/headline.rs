@@ -58,7 +58,11 @@ impl Headline {
                     let title = format!("no signature for {}", duration(age_s));
                     line(Outlook::Warning, &title, "your baker has not asked for one".to_owned())
                 }
-                (None, None) => line(Outlook::Warning, "ready to sign", "your baker has not asked yet".to_owned()),
+                (None, None) => line(
+                    Outlook::Warning,
+                    "ready to sign, but your baker has not asked yet",
+                    "it must use the address of this cluster".to_owned(),
+                ),
             };
         };
         let but = |what, reason| line(Outlook::Warning, &format!("{SIGNS}, but {what}"), reason);

@@ -18,7 +18,7 @@ mod rivals;
 mod screen;
 pub mod words;
 
-pub use diagnose::{needed_key, unknown_to, voting_command};
+pub use diagnose::{needed_keys, unknown_to, voting_command};
 pub use facts::{Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, Role, Silence, Stuck};
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Cost, Reason};

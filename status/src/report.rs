@@ -8,7 +8,7 @@ use tezos::{Kind, PublicKeyHash};
 
 use crate::diagnose::{diagnose, waits};
 use crate::words::count;
-use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Outlook, Problem, UnsignedRequest};
+use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Problem, UnsignedRequest};
 
 /// How many problems of one kind are listed. With many keys, they would hide the rest.
 const ALIKE_MAX: usize = 4;
@@ -119,14 +119,6 @@ impl Status {
             _ if self.has_no_key() => "no key may sign".to_owned(),
             (Some(count), 0) => format!("{count} of {all} nodes may fail now"),
             (_, keys) => format!("no node can sign with {keys} of the keys"),
-        }
-    }
-
-    /// Returns what matters most, for the last line of a command: the first one may be out of sight.
-    pub fn conclusion(&self) -> String {
-        match (&self.not_baking, self.signing.outlook) {
-            (Some(problem), Outlook::Bad) => problem.clone(),
-            _ => self.summary(),
         }
     }
 }

@@ -6,13 +6,13 @@ use rules::member::Power;
 use rules::state::NodeStatus;
 
 use crate::words::duration;
-use crate::{NodeReport, Role, Status, numbered};
+use crate::{Code, Cost, NodeReport, Role, Status, numbered};
 
 impl Status {
     /// Returns the text of `quorate status`.
     pub fn node_screen(&self) -> String {
-        let warnings = self.warnings.iter().filter(|_| self.me.is_some() || !self.rivals.is_empty());
-        let lines = self.own_lines().into_iter().chain(warnings.map(|text| format!("warning: {text}")));
+        let warnings = self.problems().into_iter().filter(|it| it.cost <= Cost::Later && it.code != Code::NoCluster);
+        let lines = self.own_lines().into_iter().chain(warnings.map(|problem| format!("warning: {problem}")));
         lines.collect::<Vec<_>>().join("\n")
     }
 

@@ -16,7 +16,11 @@ pub fn short(address: &str) -> &str {
 
 /// Joins names with "and".
 pub fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
-    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(" and ")
+    let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();
+    match names.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+        Some(_) | None => names.concat(),
+    }
 }
 
 /// Begins a text with a capital. It must not begin with a name.

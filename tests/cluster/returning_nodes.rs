@@ -207,7 +207,7 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
         // Another node knows it too, and names the real address.
         let is_shown = || async {
             let said = world.quorate(2, &["cluster", "status"]).await;
-            let fits = said.contains("the node at 127.0.0.1:7 says that it has");
+            let fits = said.contains("The node at 127.0.0.1:7 says that it has");
             fits.then_some(()).ok_or(said)
         };
         wait_for("a warning", PATIENCE, is_shown).await.unwrap();

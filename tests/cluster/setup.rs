@@ -122,6 +122,9 @@ fn only_the_question_with_the_mistake_comes_again() {
           There is no baker with this address. Copy it again.
         Address of your baker (tz...): « \"$BAKER\" »
           It signs with this key itself.
+        ... [later]: «hc-ping.com/1»
+          this is not one URL ...
+        Its ping URL [later]: «»
         Its secret key (paste it; nothing is shown): «$OTHER_SECRET»
           This is the key of $OTHER.
           Your baker signs with $BAKER. Paste that one.
@@ -221,6 +224,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
         Address of your baker (tz...) [$BAKER]: «»
           It signs with the consensus key $KEY.
           It also needs the companion key $COMPANION.
+        ... [later]: «»
         The secret key of $KEY is in $DIR/1/.tezos-client. Use it? (yes/no): «yes»
         password of the key: «open»
           This is the right one.
@@ -249,7 +253,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     };
     let setup = site.run(1, "setup").play(GREETING).play(BAKER).play("... shown): «»").play(&hsm(9));
     setup
-        .play("... rejects the PIN. ... hsm.md.")
+        .play("... correct the PIN; ... hsm.md.")
         .play(&hsm(1))
         .play("The HSM does not have this key. ... shown):")
         .press_ctrl_c();

@@ -106,7 +106,9 @@ async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
     let shown = async || {
         let (_, status) = world.said(leader, &["cluster", "status"]).await;
         let page = raw::exchange(world.node(leader).ports().ops, &raw::get("/")).await;
-        let lacks = |text: &String| !text.contains(&format!("node {follower} cannot sign"));
+        let lacks = |text: &String| {
+            !text.lines().any(|it| it.contains(&format!("n{follower} (")) && it.contains(") cannot sign"))
+        };
         [status, page.body].into_iter().find(lacks).map_or(Ok(()), Err)
     };
     wait_for("the warning", PATIENCE, shown).await.unwrap();

@@ -3,6 +3,7 @@
 use std::fs;
 
 use cli::dev::deadline::wait_for;
+use status::words::capital;
 use tezos::{Curve, PublicKey};
 
 use crate::support::new_node::NewNode;
@@ -107,7 +108,7 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     let new = status(&world, 1).await;
     assert!(new.starts_with(title), "{new}");
     assert!(new.ends_with("1 of 3 nodes may fail now"), "{new}");
-    assert!(page(&world, 1).await.contains(title));
+    assert!(page(&world, 1).await.contains(&capital(title)));
 
     // Another baker uses the same key, through a follower.
     let follower = world.followers().await[0];
@@ -118,10 +119,11 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     for part in [hash.as_str(), client] {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
-    let title = "your baker gets signatures";
-    let (shown, html) = (status(&world, follower).await, page(&world, follower).await);
-    assert!(shown.starts_with(&format!("{title}: the last one ")), "{shown}");
-    assert!(html.contains(&format!("<h1>{title}</h1>")), "{html}");
+    // Another node has it too.
+    let other = world.followers().await[1];
+    let look = || async { Some(status(&world, other).await).filter(|it| it.contains(client)).ok_or_else(String::new) };
+    let (shown, html) = (wait_for("the conflict", PATIENCE, look).await.unwrap(), page(&world, other).await);
+    assert!(shown.starts_with("your baker needs your attention: Quorate has refused a second attestation"), "{shown}");
     let log = fs::read_to_string(world.node(follower).log()).unwrap();
     let logged = log.lines().find(|line| line.contains("10.0.0.7"));
     assert!(logged.is_some_and(|line| line.contains(&hash)), "{log}");
@@ -133,22 +135,17 @@ async fn status_and_page_say_whether_the_baker_gets_signatures() {
     }
 
     let (waits, _) = enroll_new_key(&world, 101).await;
-    let line = format!("not with every key: {waits} signs from level 101 on, in about ");
     let shown = status(&world, 1).await;
-    assert!(shown.lines().next().unwrap().contains(&line), "{shown}");
+    assert!(shown.contains(&format!("{waits}  signs from level 101, in about ")), "{shown}");
 
     for key in [&waits, &hash] {
         world.quorate(1, &["key", "disable", key, "--yes"]).await;
     }
     // An unused key does not hide it.
     enroll_new_key(&world, 1).await;
-    let next = format!("{hash} is disabled; if no other signer has it, run `quorate key enable {hash}`");
-    let line = format!("your baker gets no signatures: {next}");
     let disabled = status(&world, 1).await;
-    assert_eq!(disabled.lines().next(), Some(line.as_str()), "{disabled}");
-    assert_eq!(disabled.lines().last(), Some(line.as_str()), "{disabled}");
-    let command = format!("<code>quorate key enable {hash}</code>");
-    assert!(page(&world, 1).await.contains(&command));
+    assert!(disabled.contains(&format!("{hash} is disabled.\n   If no other signer has it, run:")), "{disabled}");
+    assert!(page(&world, 1).await.contains(&format!("<pre>quorate key enable {hash}</pre>")));
 }
 
 #[tokio::test]

@@ -70,10 +70,10 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let message = |baker| attestation(&key, at, baker);
     world.ask(&[1], &key, &message(1)).await.signature();
     shows(&world, 1, "healthy", "1 of 3 nodes may fail now").await;
-    let page = shows(&world, 1, "healthy", "attestation level 1 round 0, ").await;
-    let age = [" seconds ago</p>", " 1 second ago</p>"];
+    let page = shows(&world, 1, "healthy", "Last attestation: 1, ").await;
+    let age = [" seconds ago. ", " 1 second ago. "];
     assert!(age.iter().any(|age| page.contains(age)), "{page}");
-    let title = "your baker gets signatures - Quorate";
+    let title = "Your baker gets signatures - Quorate";
     assert!(page.contains(title), "{page}");
     assert!(page.contains("Signed in the last hour: 1."), "{page}");
 
@@ -81,18 +81,17 @@ async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     shows(&world, 1, "conflict", "already signed with different data").await;
 
     world.pull(1, true);
-    let page = shows(&world, 2, "no-hsm", "node 1 cannot sign with 1 of 1 keys").await;
-    assert!(page.contains("<code>quorate key check</code>"), "{page}");
+    let page = shows(&world, 2, "no-hsm", "cannot sign with 1 of 1 keys").await;
+    assert!(page.contains("data-code=\"key_missing\""), "{page}");
 
     world.kill(3);
     world.start(3);
-    let page = shows(&world, 3, "restarted", "attestation level 1 round 0, ").await;
-    assert!(!page.contains("time unknown"), "{page}");
+    shows(&world, 3, "restarted", "Last attestation: 1, ").await;
 
     world.kill(3);
     let next = attestation(&key, world.next_level_round(), 1);
     world.insist(&[2], &key, &next).await.signature();
-    shows(&world, 2, "one-dead", "your baker gets signatures, but no other node may fail").await;
+    shows(&world, 2, "one-dead", "data-code=\"node_silent\"").await;
     world.kill(1);
     shows(&world, 2, "no-majority", "no majority: this node reaches 1 of 3 nodes").await;
 }

@@ -204,7 +204,7 @@ async fn a_forged_head_neither_stops_a_key_nor_hides_a_signer_r24() {
     reports(&bakery.world, bakery.world.leader().await, "quorate_chain_head_level 116").await;
     chain.asked(LOOK, 45).await;
     bakery.other_signs(120);
-    bakery.shows("another signer uses your key").await;
+    bakery.shows("nother signer uses your key").await;
 }
 
 #[tokio::test]

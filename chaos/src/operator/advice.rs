@@ -50,6 +50,8 @@ fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
         () if begins(&["quorate key enable"]) => Advice::Enable,
         () if begins(&["quorate key add", "quorate key enroll"]) => Advice::AddKey,
         () if begins(&["quorate setup --backup", "\"Two nodes are lost\""]) => Advice::SetupBackup,
+        // It prints the same line as `invite`.
+        () if begins(&["quorate setup"]) && before.ends_with("more machines, run:") => Advice::Invite(None),
         () if begins(&["quorate setup"]) => Advice::Setup,
         () if begins(&["quorate invite` there"]) => Advice::Invite(named()),
         () if begins(&["quorate invite"]) => Advice::Invite(None),

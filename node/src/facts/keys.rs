@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft_store::state_machine::StateRef;
 use rules::state::{Chains, EnrolledKey};
-use status::KeyFacts;
+use status::{Baker, KeyFacts};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::Observer;
@@ -70,7 +70,10 @@ impl Observer {
                 missing: tally.map_or(0, |tally| tally.missing.count),
                 denunciations: records.denunciations(hash),
                 other_signer: records.finding(hash, key).map(|finding| (finding.clone(), age(finding.at_s))),
-                baker: tally.and_then(|tally| tally.baker.clone()),
+                baker: tally.and_then(|tally| {
+                    let baker = tally.baker.clone()?;
+                    Some(Baker { is_deactivated: baker.is_deactivated && is_current(tally.head_at_s), ..baker })
+                }),
                 adoption: tally.and_then(|tally| tally.adoption.clone()),
             }
         });

@@ -102,6 +102,7 @@ impl Observer {
             bootstrap_on: self.bootstrap_on(&view),
             not_watched: self.not_watched(&view),
             is_connecting,
+            faults: self.own_faults(),
             enrolled,
             minute_ms: milliseconds(times.minute()),
             update_balancer: self.config.baker.map(|_| self.config.update_balancer()),

@@ -24,11 +24,10 @@ const FILE: &str = "names.json";
 const SILENCE: Duration = Duration::from_secs(60);
 const CLIENTS_MAX: usize = 16;
 
-/// How long a node shows its requests without a signature, and how long it sends them. There are two hellos a second.
-const SHOWN: Duration = Duration::from_secs(24 * 3600);
-const SENT: Duration = Duration::from_secs(600);
-/// The number of such requests, and of errors of keystores, in a note.
-const LISTED_MAX: usize = 10;
+/// Prometheus counts as set up for so long after it has read the metrics.
+const SCRAPED: Duration = Duration::from_secs(600);
+/// The number of errors of keystores in a note.
+const ERRORS_MAX: usize = 10;
 
 /// The longest round trip without a warning. Up to 300 ms, the tests cover it, and the load balancers connect in time.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
@@ -57,9 +56,13 @@ impl Notes {
 }
 
 impl Observer {
-    fn own_note(&self, view: &View, unsigned_within: Duration) -> Note {
-        let keystores = self.keyring.errors().into_iter().take(LISTED_MAX).map(|error| Fault::Keystore { error });
-        let faults = self.faults.all().into_iter().chain(keystores).collect();
+    pub(super) fn own_faults(&self) -> Vec<Fault> {
+        let keystores = self.keyring.errors().into_iter().take(ERRORS_MAX).map(|error| Fault::Keystore { error });
+        self.faults.all().into_iter().chain(keystores).collect()
+    }
+
+    fn own_note(&self, view: &View) -> Note {
+        let faults = self.own_faults();
         let (mut notes, recent) = (self.notes.lock(), self.metrics.recent.lock());
         notes.checks.retain(|_, (_, at)| at.elapsed() < SILENCE);
         let peers = || view.peers.iter().filter(|(_, peer)| peer.last_trip().is_some());
@@ -67,9 +70,9 @@ impl Observer {
             name: self.config.name.clone(),
             checks: notes.checks.iter().map(|(client, (count, _))| (*client, *count)).collect(),
             settings: self.config.common_settings(),
-            is_scraped: notes.scraped_at.is_some_and(|at| at.elapsed() < SENT),
+            is_scraped: notes.scraped_at.is_some_and(|at| at.elapsed() < SCRAPED),
             faults,
-            unsigned: recent.unsigned(unsigned_within, LISTED_MAX),
+            unsigned: recent.unsigned(),
             speed: recent.speed(),
             fsync_us: microseconds(view.last_fsync),
             trips_ms: peers().map(|(id, peer)| (*id, milliseconds(peer.round_trip()))).collect(),
@@ -79,7 +82,7 @@ impl Observer {
 
     pub(super) fn note_of(&self, view: &View, id: u64) -> Option<Note> {
         if view.me == Some(id) {
-            return Some(self.own_note(view, SHOWN));
+            return Some(self.own_note(view));
         }
         let peer = view.peers.get(&id)?;
         let mut note: Note = serde_json::from_slice(peer.hello.as_ref()?.more.get(&TAG)?).ok()?;
@@ -103,7 +106,7 @@ impl Observer {
         let is_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
             .is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable);
         self.faults.set("address", is_gone.then_some(Fault::AddressGone));
-        self.cluster.add_to_hellos(TAG, serde_json::to_vec(&self.own_note(view, SENT)).unwrap_or_default());
+        self.cluster.add_to_hellos(TAG, serde_json::to_vec(&self.own_note(view)).unwrap_or_default());
         let names = view.members.iter().filter_map(|(id, member)| {
             let name = self.name_of(&self.note_of(view, *id).unwrap_or_default(), *id, member.fingerprint);
             (name != format!("n{id}")).then_some((member.fingerprint, name))

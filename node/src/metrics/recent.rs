@@ -11,6 +11,12 @@ use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// How long a request without a signature is news. The page shows the levels of that time.
+const NEWS: Duration = Duration::from_secs(600);
+/// How many of them are listed while they are news, and afterwards. The list is in two hellos a second.
+const NEW_MAX: usize = 10;
+const OLD_MAX: usize = 2;
 /// As many as the page shows.
 const LEVELS_MAX: usize = 100;
 
@@ -41,10 +47,13 @@ impl Recent {
 
     pub(crate) fn not_signed(&mut self, kind: &'static str, mut new: Unsigned) {
         let place = (new.last.key, kind, new.last.reason);
-        if let Some((_, before)) = self.unsigned.remove(&place) {
+        if let Some((at, before)) = self.unsigned.remove(&place) {
             new.last.count = before.last.count.saturating_add(1);
-            new.in_a_row = before.in_a_row.saturating_add(1);
-            new.levels.extend(before.levels.into_iter().rev().take(LEVELS_MAX));
+            // No signature ends a row of unknown keys or kinds.
+            if at.elapsed() < NEWS || new.last.key.is_some() && new.kind.is_some() {
+                new.in_a_row = before.in_a_row.saturating_add(1);
+            }
+            new.levels.extend(before.levels.into_iter().rev().take(LEVELS_MAX).filter(|_| at.elapsed() < NEWS));
         }
         self.unsigned.insert(place, (Instant::now(), new));
     }
@@ -55,12 +64,14 @@ impl Recent {
     }
 
     /// Returns the newest requests without a signature.
-    pub(crate) fn unsigned(&self, within: Duration, count: usize) -> Vec<Unsigned> {
-        let mut all: Vec<_> = self.unsigned.values().filter(|(at, _)| at.elapsed() < within).collect();
+    pub(crate) fn unsigned(&self) -> Vec<Unsigned> {
+        let mut all: Vec<_> = self.unsigned.values().filter(|(at, _)| at.elapsed() < DAY).collect();
         all.sort_by_key(|(at, _)| Reverse(*at));
-        let aged = all.into_iter().take(count).map(|(at, unsigned)| {
+        let new = all.iter().filter(|(at, _)| at.elapsed() < NEWS).count();
+        let aged = all.into_iter().take(new.clamp(OLD_MAX, NEW_MAX)).map(|(at, unsigned)| {
             let mut unsigned = unsigned.clone();
             unsigned.last.age_s = at.elapsed().as_secs();
+            unsigned.levels.retain(|_| at.elapsed() < NEWS);
             unsigned
         });
         aged.collect()

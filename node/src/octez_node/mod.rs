@@ -54,6 +54,8 @@ impl PartialEq for OctezNode {
 pub struct OctezError {
     /// What is wrong.
     pub what: String,
+    /// The status of its answer, if that was of no use.
+    pub status: Option<u16>,
     next: String,
     /// The chain, if it gives no current head at all, so that a person may type the level instead.
     by_hand: Option<ChainId>,
@@ -61,7 +63,7 @@ pub struct OctezError {
 
 impl OctezError {
     fn new(what: String, next: impl Into<String>) -> Self {
-        Self { what, next: next.into(), by_hand: None }
+        Self { what, status: None, next: next.into(), by_hand: None }
     }
 
     /// Returns the error for a command that takes a level with this option.
@@ -230,7 +232,8 @@ impl OctezNode {
         understood.map_err(|what| {
             let path = path.split('?').next().unwrap_or_default();
             let next = "use the RPC address of an octez-node, by default http://127.0.0.1:8732";
-            OctezError::new(format!("{node} does not answer {path} as an octez-node does: {what}"), next)
+            let what = format!("{node} does not answer {path} as an octez-node does: {what}");
+            OctezError { status: Some(status.as_u16()), ..OctezError::new(what, next) }
         })
     }
 }

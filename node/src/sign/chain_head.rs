@@ -41,7 +41,7 @@ impl ChainHead {
         metrics.register_one("chain_head_level", help, &level);
         loop {
             let read = node.head().await;
-            faults.set_source("octez_node", read.as_ref().err().map(|error| error.what.clone()));
+            faults.set_source("octez_node", read.as_ref().err().map(ToString::to_string));
             let head = read.ok();
             level.set(head.map_or(0, |(_, level)| level.get().into()));
             let before = self.0.send_replace(head);

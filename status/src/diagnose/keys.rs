@@ -31,14 +31,14 @@ pub(super) fn diagnose(facts: &Facts, found: &[PublicKeyHash]) -> Vec<Problem> {
     }
     let mut all: Vec<_> = keys().filter_map(|key| Some(cause(facts, key)?.about(key.hash))).collect();
     let explained: BTreeSet<_> = all.iter().filter_map(|problem| problem.key).collect();
-    let needed = keys().filter(|key| key.enabled).flat_map(|key| {
-        let needs = key.baker.iter().flat_map(|baker| &baker.keys);
-        // While the baker moves here, its old signer still has the active keys.
-        needs.filter(|needed| needed.pending.is_some() || key.pending().is_none()).filter_map(|needed| {
-            let enrolled = facts.enrolled.get(&needed.hash).map(|it| (it.enabled, &it.policy));
-            needed_key(needed, key.chain?, enrolled, &facts.rivals)
-        })
-    });
+    let enrolled = |hash| facts.enrolled.get(&hash).map(|it| (it.enabled, &it.policy));
+    // A manager key that only votes says nothing about where its baker signs.
+    let in_use =
+        keys().filter(|key| key.bakes() || key.pending().is_some() || key.signed.contains_key(&Kind::Attestation));
+    let bakers = in_use
+        .filter(|key| key.enabled && !key.policy.kinds.is_empty())
+        .filter_map(|key| key.baker.as_ref().zip(key.chain));
+    let needed = bakers.flat_map(|(baker, chain)| needed_keys(&baker.keys, chain, enrolled, &facts.rivals));
     let needed: Vec<_> = needed.filter(|it| it.key.is_some_and(|key| !found.contains(&key))).collect();
     let is_needed = |key| needed.iter().any(|problem| problem.key == key);
     let unknown = facts.unsigned().filter(|it| it.generation.is_none() && !is_needed(Some(it.asked)));
@@ -119,14 +119,29 @@ fn cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
 /// Judges the requests of one kind that got no signature for one reason.
 fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
     let Unsigned { last, asked, kind, in_a_row, .. } = unsigned;
-    let is_many = *in_a_row >= FEW.into() || *kind == Some(Kind::Block);
-    let signed = facts.enrolled.get(asked).zip(*kind).and_then(|(key, kind)| key.signed.get(&kind));
-    // Both ages are rounded. A failure can come after the grant, so a grant does not mend one that has just happened.
-    let is_granted = signed.is_some_and(|(_, age_s)| *age_s <= last.age_s.saturating_add(2));
-    let is_failing = last.reason.is_failure() && *in_a_row >= FEW.into() && last.age_s <= facts.minutes(1) / 4;
-    let is_mended = *in_a_row == 0 || is_granted && !is_failing;
+    use Reason::{BadAuthentication, ChainNotAllowed, NotAuthenticated, UnknownKey};
+    // Such a request may be that of a stranger, or of a test. Then the key signs other things.
+    let is_foreign = matches!(last.reason, UnknownKey | NotAuthenticated | BadAuthentication | ChainNotAllowed);
+    let is_repeated = *in_a_row >= FEW.into();
+    let is_many = is_repeated || *kind == Some(Kind::Block) && !is_foreign;
+    let signed_s = facts.enrolled.get(asked).zip(*kind).and_then(|(key, kind)| match is_foreign {
+        true => key.signed_s(),
+        false => key.signed.get(&kind).map(|(_, age_s)| *age_s),
+    });
+    // Both ages are rounded. A failure can come after its own grant, so only a later one mends it.
+    let is_granted = signed_s.is_some_and(|signed_s| match last.reason.is_failure() && is_repeated {
+        true => signed_s.saturating_add(2) < last.age_s,
+        false => signed_s <= last.age_s.saturating_add(2),
+    });
+    let is_mended = *in_a_row == 0 || is_granted;
+    let is_current = last.age_s < facts.minutes(1);
     let problem = |code, what| Problem::new(code, Cost::Now, what).about(*asked);
-    let is_unread = last.reason == Reason::Malformed && last.kind != "operation";
+    let is_unread = last.reason == Reason::Malformed
+        && match kind {
+            // A new protocol may change only some messages of a kind.
+            Some(_) => is_many && !is_mended || last.count >= FEW.into() && is_current,
+            None => last.kind != "operation" && is_repeated && is_current,
+        };
     Some(match (last.reason, kind) {
         // These have their own problem.
         (Reason::BelowFirstLevel | Reason::LostClusterSigns, _) => return None,
@@ -139,8 +154,7 @@ fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
             "It came from {}. If your baker has just restarted, ignore this. Otherwise, stop the second baker.",
             last.sender
         )),
-        // A new protocol may change only some messages of a kind.
-        _ if is_unread && (is_many && !is_mended || last.count >= FEW.into() && last.age_s < facts.minutes(1)) => {
+        _ if is_unread => {
             let kind = kind.map_or("message", Kind::name);
             problem(Code::UnknownMessage, format!("Quorate cannot read the {kind}s of {asked}"))
                 .next(capital(&last.text))
@@ -231,34 +245,53 @@ pub(crate) fn waits(facts: &Facts, key: &KeyFacts) -> Option<String> {
         .then(|| format!("signs from level {first}, in about {}{more}", count(left_s.div_ceil(60).max(1), "minute")))
 }
 
-/// Says that a key which the chain lists for the baker cannot sign. `enrolled` has whether it is enabled, and its policy.
-pub fn needed_key(
-    key: &BakerKey,
+/// Names the keys that the chain lists for a baker, and that cannot sign. `enrolled` returns whether a key is enabled,
+/// and its policy.
+pub fn needed_keys<'a>(
+    keys: &[BakerKey],
     chain: ChainId,
-    enrolled: Option<(bool, &Policy)>,
+    enrolled: impl Fn(PublicKeyHash) -> Option<(bool, &'a Policy)>,
     rivals: &[Rival],
-) -> Option<Problem> {
-    let hash = key.hash;
-    let problem = |state: &str| {
-        let (cost, who) = match key.pending {
-            None => (Cost::Now, "Your baker".to_owned()),
-            Some(cycle) => (Cost::Soon, format!("From cycle {cycle} on, your baker")),
-        };
-        Problem::new(Code::KeyNeeded, cost, format!("{who} needs {hash}, which {state}")).about(hash)
+) -> Vec<Problem> {
+    let has = |is_pending| {
+        keys.iter().any(|key| key.pending.is_some() == is_pending && enrolled(key.hash).is_some_and(|it| it.0))
     };
-    let rival = rivals.iter().find(|it| it.key == hash && it.verdict <= Verdict::Elsewhere);
-    Some(match enrolled {
-        _ if let Some(rival) = rival => {
-            problem("is not enabled here").next(format!("{}.", capital(&rival.to_string())))
-        }
-        None => problem("is not enrolled").run("Run", "quorate key add"),
-        Some((false, _)) => {
-            problem("is disabled").run("If no other signer has it, run", format!("quorate key enable {hash}"))
-        }
-        Some((_, policy)) if policy.chains.first_level(chain).is_none() => problem(&format!("may not sign on {chain}"))
-            .run("Run", format!("quorate key edit {hash} --chain {chain}=LEVEL")),
-        Some(_) => return None,
-    })
+    // While the baker moves here, its old signer still has the active keys.
+    let is_moving_in = has(true) && !has(false);
+    let problems = keys.iter().filter(|key| key.pending.is_some() || !is_moving_in).filter_map(|key| {
+        let hash = key.hash;
+        let problem = |state: &str| {
+            let (cost, who) = match key.pending {
+                None => (Cost::Now, "Your baker".to_owned()),
+                Some(cycle) => (Cost::Soon, format!("From cycle {cycle} on, your baker")),
+            };
+            Problem::new(Code::KeyNeeded, cost, format!("{who} needs {hash}, which {state}")).about(hash)
+        };
+        let rival = rivals.iter().find(|it| it.key == hash && it.verdict <= Verdict::Elsewhere);
+        let run = "If no other signer has it, run";
+        Some(match enrolled(hash) {
+            _ if let Some(rival) = rival => {
+                problem("is not enabled here").next(format!("{}.", capital(&rival.to_string())))
+            }
+            None => problem("is not enrolled").run(
+                format!("If your baker moves away, disable its old key here when that is done. {run}"),
+                "quorate key add",
+            ),
+            Some((false, _)) => problem("is disabled").run(run, format!("quorate key enable {hash}")),
+            Some((_, Policy { chains: Chains::Listed(listed), .. })) if !listed.contains_key(&chain) => {
+                // The option replaces the list.
+                let others = listed
+                    .iter()
+                    .map(|(other, first)| format!("--chain {other}={first} "))
+                    .collect::<Vec<_>>()
+                    .concat();
+                problem(&format!("may not sign on {chain}"))
+                    .run(run, format!("quorate key edit {hash} {others}--chain {chain}=LEVEL"))
+            }
+            Some(_) => return None,
+        })
+    });
+    problems.collect()
 }
 
 fn new_protocol(key: &KeyFacts) -> Option<Problem> {

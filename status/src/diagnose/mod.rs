@@ -8,8 +8,10 @@ mod nodes;
 mod settings;
 
 pub(crate) use keys::waits;
-pub use keys::{needed_key, voting_command};
+pub use keys::{needed_keys, voting_command};
 pub use nodes::unknown_to;
+
+use std::collections::BTreeSet;
 
 use crate::words::{and, capital, duration, short};
 use crate::{Code, Cost, Facts, KeyFacts, Problem, Rival, Verdict};
@@ -20,7 +22,8 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let found: Vec<_> = all.iter().filter_map(|problem| problem.key).collect();
     let rivals = facts.rivals.iter().filter(|it| !found.contains(&it.key));
     if facts.me.is_none() {
-        return vec![outside(facts)];
+        let faults = facts.faults.iter().map(|fault| settings::fault(fault, &["this node"]));
+        return [outside(facts)].into_iter().chain(faults).collect();
     }
     if rival_instead(facts).is_some() {
         // Any other advice would keep this cluster going.
@@ -41,11 +44,11 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
             all.extend(settings::diagnose(facts));
         }
     }
-    let stops = |code| all.iter().any(|problem| problem.code == code && problem.stops_baking());
-    let (is_unfinished, is_locked_out) = (!facts.has_leader() || stops(Code::NoKey), stops(Code::Certificate));
-    all.retain(|it| !(is_unfinished && it.cost >= Cost::Little || is_locked_out && it.code == Code::BakerSilent));
+    // Small things would only lead away from the next step.
+    let is_unfinished = !facts.has_leader() || all.iter().any(|problem| problem.code == Code::NoKey);
+    let mut said = BTreeSet::new();
+    all.retain(|problem| !(is_unfinished && problem.cost >= Cost::Little) && said.insert(problem.what.clone()));
     all.sort_by_key(|problem| (problem.cost, problem.code));
-    all.dedup_by(|one, other| one.what == other.what);
     all
 }
 

@@ -12,7 +12,9 @@ use crate::{Code, Cost, Facts, Fault, NodeReport, Problem, Role, Silence, Stuck}
 const CHECKS_MIN: u32 = 10;
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
-    let cost = match facts.has_leader() {
+    let storing = || facts.answering().filter(|node| node.facts.stuck.is_none());
+    let works = storing().any(|node| node.role == Role::Leader) && storing().count() > facts.voters().count() / 2;
+    let cost = match works {
         false => Cost::Now,
         true if facts.has_no_spare() => Cost::Soon,
         true => Cost::Later,
@@ -29,8 +31,8 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
             None => {}
         }
     }
-    if all.is_empty() && !facts.has_leader() {
-        let problem = Problem::new(Code::NoLeader, cost, "The nodes answer, but have no leader");
+    if all.is_empty() && !works {
+        let problem = Problem::new(Code::NoLeader, cost, "The nodes answer, but have no leader that stores entries");
         all.push(problem.run("An election takes a second. If this stays, run on each node", "journalctl -u quorate"));
     } else if all.is_empty() && facts.has_no_spare() && !facts.settling && has_signers(facts) {
         let problem = Problem::new(Code::NoSpare, cost, "No node may fail");
@@ -146,10 +148,12 @@ fn silent(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
             problem(Code::NodeSilent, "does not answer; another node has its address")
                 .run(format!("If {name} was installed again, it must be replaced. On a node that works, run"), invite)
         }
-        None => problem(Code::NodeSilent, "does not answer").run(
-            "Start its machine, and run `quorate check` there. If it is lost for good, run on a node that works",
-            invite,
-        ),
+        None => {
+            let why = node.error.as_ref().map(|error| format!("The last call failed: {error}.\n")).unwrap_or_default();
+            let next =
+                "Start its machine, and run `quorate check` there. If it is lost for good, run on a node that works";
+            problem(Code::NodeSilent, "does not answer").run(format!("{why}{next}"), invite)
+        }
     }
 }
 
@@ -167,11 +171,13 @@ fn balancers(facts: &Facts, nodes: &[&NodeReport]) -> Vec<Problem> {
     let Some(update) = &facts.update_balancer else { return Vec::new() };
     let clients = nodes.iter().flat_map(|node| &node.facts.note.checks);
     let balancers: BTreeSet<_> = clients.filter(|(_, count)| **count >= CHECKS_MIN).map(|(client, _)| client).collect();
-    let problems = balancers.into_iter().filter_map(|balancer| {
-        let (known, unknown): (Vec<&NodeReport>, Vec<_>) =
-            nodes.iter().partition(|it| it.facts.note.checks.contains_key(balancer));
+    let knows = |client, node: &&NodeReport| node.facts.note.checks.contains_key(client);
+    // The others may be monitors.
+    let has_spare = balancers.iter().any(|client| nodes.iter().filter(|node| knows(*client, node)).count() > 1);
+    let problems = balancers.iter().filter_map(|balancer| {
+        let unknown: Vec<_> = nodes.iter().filter(|node| !knows(*balancer, node)).collect();
         let what = format!("The load balancer {balancer} does not know {}", and(unknown.iter().map(|it| &it.name)));
-        let problem = Problem::new(Code::Balancer, if known.len() > 1 { Cost::Later } else { Cost::Soon }, what);
+        let problem = Problem::new(Code::Balancer, if has_spare { Cost::Later } else { Cost::Soon }, what);
         let problem = problem.next("Your baker stops if the other nodes fail. There, run:");
         (!unknown.is_empty()).then(|| Problem { commands: update.to_vec(), ..problem })
     });

@@ -63,7 +63,7 @@ fn is_setting(fault: &Fault, setting: &str) -> bool {
 /// Lists what the parts of the nodes report, each once for all nodes that have it.
 fn faults(facts: &Facts) -> Vec<Problem> {
     let mut all = BTreeMap::<&Fault, Vec<&str>>::new();
-    for node in facts.answering() {
+    for node in facts.nodes.iter().filter(|node| node.answers()) {
         // These are the cause of another problem, and stand there.
         let lacks_key = node.can_sign.values().any(|can| !can);
         let is_cause =
@@ -72,18 +72,22 @@ fn faults(facts: &Facts) -> Vec<Problem> {
             all.entry(fault).or_default().push(&node.name);
         }
     }
-    let problems = all.into_iter().map(|(fault, nodes)| {
-        let problem = |code, cost| Problem::new(code, cost, format!("On {}, {fault}", and(&nodes)));
-        match fault {
-            Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Cost::Now),
-            Fault::Certificate { .. } => problem(Code::Certificate, Cost::Later),
-            Fault::Setting { .. } => {
-                problem(Code::Setting, Cost::Later).next("Correct it in node.toml, or start what it names.")
-            }
-            Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => problem(Code::Setting, Cost::Later),
+    all.into_iter().map(|(one, nodes)| fault(one, &nodes)).collect()
+}
+
+pub(super) fn fault(fault: &Fault, nodes: &[&str]) -> Problem {
+    let problem = |code, cost| Problem::new(code, cost, format!("On {}, {fault}", and(nodes)));
+    match fault {
+        Fault::Certificate { hours: ..=24, .. } => problem(Code::Certificate, Cost::Now),
+        Fault::Certificate { .. } => problem(Code::Certificate, Cost::Later),
+        Fault::Setting { name, .. } => {
+            let effect =
+                if name == "octez_node" { " While such a node leads, nobody looks for another signer." } else { "" };
+            problem(Code::Setting, Cost::Later)
+                .next(format!("Correct it in node.toml, or start what it names.{effect}"))
         }
-    });
-    problems.collect()
+        Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => problem(Code::Setting, Cost::Later),
+    }
 }
 
 /// Returns a problem for each setting that must be the same on all nodes, and is not.

@@ -1,6 +1,6 @@
 //! The keys, each with a strip of its last levels.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use rules::state::KeyRole;
@@ -12,10 +12,8 @@ use crate::{KeyFacts, KeyToday, Status};
 
 /// The number of levels in a strip.
 const LEVELS: u32 = 100;
-/// The number of keys with a strip. The page is loaded every 5 seconds, also with 1,000 keys.
-const STRIPS: usize = 6;
-/// The number of further keys with a line.
-const LINES: usize = 20;
+/// The number of keys on the page. It is loaded every 5 seconds, also with 1,000 keys.
+const KEYS_MAX: usize = 24;
 
 pub(super) fn section(status: &Status) -> Markup {
     let mut keys: Vec<_> = status.enrolled.values().zip(&status.keys).collect();
@@ -25,13 +23,11 @@ pub(super) fn section(status: &Status) -> Markup {
     html! {
         @if !keys.is_empty() {
             section {
-                @for (key, today) in keys.iter().take(STRIPS) { (with_strip(status, key, today)) }
-                @for (key, today) in keys.iter().skip(STRIPS).take(LINES) {
-                    p.row.line { code { (key.hash) } span.bad[today.problem.is_some()] { (with_code(&today.text)) } }
+                @for (key, today) in keys.iter().take(KEYS_MAX) { (with_strip(status, key, today)) }
+                @if let Some(more @ 1..) = keys.len().checked_sub(KEYS_MAX) {
+                    article { "And " (more) " more keys. " code { "quorate cluster status" } " lists all." }
                 }
-                @if let Some(more @ 1..) = keys.len().checked_sub(STRIPS.saturating_add(LINES)) {
-                    p.line { "And " (more) " more keys. " code { "quorate cluster status" } " lists all." }
-                }
+                p.legend { b.signed { "▄" } " attested " b.block { "█" } " block " b.unsigned { "▀" } " not signed " b.none { "▁" } " nothing seen" }
             }
         }
     }
@@ -55,8 +51,9 @@ fn with_strip(status: &Status, key: &KeyFacts, today: &KeyToday) -> Markup {
             }
             @if let Some(baker) = key.baker.as_ref().filter(|it| it.address != key.hash) { small { "for the baker " (baker.address) } }
             @if let Some(last) = last { (strip(key, &unsigned, last)) }
-            small {
-                @for (kind, (level, age_s)) in &key.signed { "Last " (kind.name()) ": " (level) ", " (duration(*age_s)) " ago. " }
+            div.row {
+                small { @for (kind, (level, age_s)) in &key.signed { "Last " (kind.name()) ": " (level) ", " (duration(*age_s)) " ago. " } }
+                @if let Some(last) = last { small { (LEVELS) " levels up to " (last) } }
             }
         }
     }
@@ -64,23 +61,19 @@ fn with_strip(status: &Status, key: &KeyFacts, today: &KeyToday) -> Markup {
 
 /// Draws one bar for each level. Their heights differ too: what is not signed hangs from the top.
 fn strip(key: &KeyFacts, unsigned: &BTreeSet<Level>, last: Level) -> Markup {
-    let bar = |x: u32, level: Option<Level>| {
-        let is_in = |levels: &[Level]| level.is_some_and(|level| levels.contains(&level));
-        let (class, y, height) = match level {
-            _ if is_in(&key.baked) => ("block", 0, 38),
-            _ if is_in(&key.attested) => ("signed", 14, 24),
+    let mut paths = BTreeMap::<&str, String>::new();
+    for (x, back) in (0..).step_by(10).zip((0..LEVELS).rev()) {
+        let (class, from, to) = match last.get().checked_sub(back).and_then(Level::new) {
+            Some(level) if key.baked.contains(&level) => ("block", 0, 38),
+            Some(level) if key.attested.contains(&level) => ("signed", 14, 38),
             Some(level) if unsigned.contains(&level) => ("unsigned", 0, 18),
-            Some(_) | None => ("none", 33, 5),
+            Some(_) | None => ("none", 33, 38),
         };
-        html! { rect class=(class) x=(x.saturating_mul(10)) y=(y) width="7" height=(height) {} }
-    };
+        paths.entry(class).or_default().push_str(&format!("M{x} {from}V{to}"));
+    }
     html! {
-        svg.strip viewBox="0 0 1000 38" preserveAspectRatio="none" role="img" aria-label="the last 100 levels" {
-            @for (x, back) in (0..LEVELS).zip((0..LEVELS).rev()) { (bar(x, last.get().checked_sub(back).and_then(Level::new))) }
-        }
-        div.row.legend {
-            span { b.signed { "▄" } " attested " b.block { "█" } " block " b.unsigned { "▀" } " not signed " b.none { "▁" } " nothing seen" }
-            span { "100 levels up to " (last) }
+        svg.strip viewBox="-4 0 998 38" preserveAspectRatio="none" role="img" aria-label="the last 100 levels" {
+            @for (class, path) in paths { path class=(class) d=(path) {} }
         }
     }
 }

@@ -40,8 +40,11 @@ pub fn page(status: &Status) -> String {
                 }
                 main {
                     @for problem in cards { section class={ "problem " (if problem.stops_baking() { "bad" } else { "warn" }) } { (card(problem)) } }
-                    (keys::section(status))
+                    // Many keys would hide the nodes.
+                    @let has_many = status.keys.len() > 4;
+                    @if !has_many { (keys::section(status)) }
                     @if status.me.is_some() { (nodes::section(status)) }
+                    @if has_many { (keys::section(status)) }
                     @if !small.is_empty() { section { @for problem in small { article { (card(problem)) } } } }
                     @if !status.unsigned.is_empty() {
                         section {

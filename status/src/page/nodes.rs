@@ -12,7 +12,7 @@ type Place<'a> = (&'a NodeReport, f64, f64);
 
 pub(super) fn section(status: &Status) -> Markup {
     let speed = status.nodes.iter().map(|node| node.facts.note.speed).fold(Speed::default(), Speed::and);
-    let time = |us| format!("{:.1?}", Duration::from_micros(us));
+    let time = |us| format!("{:.1} ms", Duration::from_micros(us).as_secs_f64() * 1000.0);
     html! {
         section.two {
             (drawing(status))

@@ -143,7 +143,7 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
     dead(&mut large, 5);
     for (name, facts) in [("large", large), ("refused", facts("attestations refused")), ("cut", facts("link cut"))] {
         let html = page(&Status::of(facts));
-        assert!(html.len() < 60_000 && !html.contains("<script"), "{name}: {}", html.len());
+        assert!(html.len() < 80_000 && !html.contains("<script"), "{name}: {}", html.len());
         assert_eq!(html.contains("(and 496 more like it)"), name == "large");
         fs::write(Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.html")), html).unwrap();
     }

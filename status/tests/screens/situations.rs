@@ -106,7 +106,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         silent(it, 600)
     }),
     ("disk hangs", |it| sick(it, 3).facts.stuck = Some(Stuck::Disk)),
-    ("no leader", |it| (it.leader, it.may_fail) = (None, Some(0))),
+    ("no leader", |it| (it.leader, it.may_fail, it.nodes[0].role) = (None, Some(0), status::Role::Follower)),
     ("share missing", |it| it.may_fail = Some(0)),
     ("node without the key", |it| {
         sick(it, 3).can_sign.insert(hash(0), false);
@@ -174,7 +174,26 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         let key = the_key(it);
         (key.signed, key.enrolled_s, key.missed_s, key.first_level) = ([].into(), 70, Some(5), Some(level(HEAD + 20)))
     }),
-    ("not asked", |it| the_key(it).signed.clear()),
+    ("not asked", |it| (the_key(it).signed, the_key(it).missed_s) = ([].into(), None)),
+    ("manager key that only votes", |it| {
+        the_key(it).signed.clear();
+        baker_keys(it, &[(1, None)])
+    }),
+    ("pending key signs, and the octez-node is off", |it| {
+        baker_keys(it, &[(1, None), (0, Some(1378))]);
+        silent(it, 400);
+        (the_key(it).head, the_key(it).missed) = (Some((level(HEAD - 5000), 30_000)), None);
+    }),
+    ("the only node stores nothing", |it| {
+        *it = healthy(1);
+        (it.me, it.nodes[0].facts.stuck) = (Some(1), Some(Stuck::Disk))
+    }),
+    ("block of a stranger", |it| {
+        answered(it, Reason::NotAuthenticated, 1, "missing authentication").kind = Some(tezos::Kind::Block)
+    }),
+    ("monitor of one node", |it| {
+        it.nodes[0].facts.note.checks.insert([10, 0, 0, 77].into(), 50);
+    }),
     ("cannot vote", |it| the_key(it).policy.role = KeyRole::Baker),
     ("balancer knows one node", |it| it.nodes[1..].iter_mut().for_each(|node| node.facts.note.checks.clear())),
     ("certificate ends today", |it| certificate(it, 20)),

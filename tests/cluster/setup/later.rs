@@ -10,7 +10,7 @@ fn the_same_line_replaces_a_node() {
     let site = Site::of_three();
     site.run(1, "invite").ends(1, "quorate: all nodes answer. To replace one anyway, run: quorate invite NAME");
     site.kill(3);
-    site.until(1, "cluster status", "does not respond");
+    site.until(1, "cluster status", "does not answer");
     let invite = site.run(1, "invite").play(
         "n3 (10.0.0.3) does not answer. A new machine can replace it, or
         the same one with a new disk. Install Quorate there, and run:
@@ -55,7 +55,10 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
         To move it to another one, run on n1 first: quorate cluster remove n2 n3";
     site.run(2, &line).ends(1, needed);
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
-    site.until(2, "check", "This node cannot start: ");
+    site.until(2, "check", "1. This node was removed from its cluster");
+    let advice = site.script(2, "check").unwrap_err();
+    site.sh(2, advice.lines().find(|line| line.contains("shred -u")).unwrap()).unwrap();
+    assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 0]);
     site.run(2, &line).ends(0, "The old node of this machine can never return. ...");
     site.kill(1);
     site.run(1, &line).ends(
@@ -177,12 +180,14 @@ fn check_names_the_most_expensive_problem_first_r24() {
     assert!(site.signs(1, 8_012_371));
     ask_if_ready("1");
     let problems = "
-        Your baker gets signatures. The last one was * * ago, for level 8012371.
-        ... load balancer 10.0.0.10 does not know n2 and n3, so your baker stops if the other nodes fail. There, run:
+        Your baker gets signatures, but something needs your attention: the last one * * ago.
+        1. The load balancer 10.0.0.10 does not know n2 and n3.
+           Your baker stops if the other nodes fail. There, run:
              curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
              systemctl restart haproxy
-        ... Your baker cannot vote. To allow that and staking, run here:
+        ... Your baker $BAKER cannot vote. To allow that and staking, run:
              quorate key edit $BAKER --operation * --ballot yay,nay,pass
+        ... No alert is set up, ... quorate setup --heartbeat-url URL
         * other things are fine. `quorate check --all` lists them.";
     site.until(1, "check", "does not know n2 and n3");
     site.run(1, "check").ends(1, problems);
@@ -240,5 +245,36 @@ fn a_new_node_gets_the_times_of_the_others() {
     site.sh(3, "sed -i s/4000/3000/ node.toml").unwrap();
     site.kill(3);
     site.script(3, "setup --yes").ok();
-    site.until(1, "cluster status", "[times] in node.toml differs between this node and node 3");
+    site.until(1, "cluster status", "[times] differs: n3 against n1 and n2");
+}
+
+#[test]
+fn the_url_for_heartbeats_is_tried_and_passed_on() {
+    let site = Site::new();
+    site.chain("ping/secret", &json!("OK"));
+    let with = |path: &str| site.script(1, &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/{path}"));
+    let refused = with("typo").unwrap_err();
+    assert!(
+        refused.contains("answers 404") && !refused.contains("typo") && !site.path(1, "node.toml").exists(),
+        "{refused}"
+    );
+    let line = with("secret").unwrap().replace("quorate ", "");
+    // This machine keeps its own file.
+    site.script(3, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap();
+    site.script(2, &line).unwrap();
+    site.run(3, &format!("{} --yes", line.trim())).ends(0, "... `heartbeat_url` differs from that of n1. ...");
+    site.until(1, "check", "heartbeat_url is missing on n3");
+    site.script(3, "setup --heartbeat-url http://10.0.0.10:8732/ping/secret --yes").unwrap();
+    for machine in 1..=3 {
+        assert_eq!(site.sh(machine, "grep -c ping/secret node.toml; stat -c %a node.toml").unwrap(), "1\n640\n");
+        assert!(!site.script(machine, "cluster status").unwrap().contains("heartbeat"));
+    }
+}
+
+#[test]
+fn an_interrupted_setup_has_one_next_step() {
+    let site = Site::new();
+    site.run(1, "setup").play(super::GREETING).play(BAKER).play("... nothing is shown):").press_ctrl_c();
+    let next = "Your baker gets no signatures yet. 1. This node is in no cluster. If it is your first, run: quorate setup * other ...";
+    site.run(1, "check").ends(1, next);
 }

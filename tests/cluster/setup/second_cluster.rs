@@ -92,7 +92,7 @@ fn a_node_restored_to_its_days_alone_is_disabled_r12() {
     site.script(1, "setup --no-key --yes").ok();
     site.until(1, "key list", "disabled");
     let checked = site.script(1, "check").unwrap_err();
-    assert!(checked.contains("1. Another signer uses your key"), "{checked}");
+    assert!(checked.starts_with("Another signer uses your key.\n\n1. "), "{checked}");
     assert!(checked.contains("invite` there") && !checked.contains("key enable"), "{checked}");
     assert!(!site.is_ready(1));
     assert!(site.signs(2, FIRST + 1));

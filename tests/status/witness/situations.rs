@@ -253,7 +253,7 @@ async fn what_comes_on_a_known_day_rings_before() {
     let new = scene.has(Code::NewProtocol, Cost::Soon).await;
     assert!(new.what.contains("PtVersai") && new.what.contains(" days"), "{new}");
     chain.facts().keys = Some((scene.bakery.key.hash(), Some(stranger().hash())));
-    scene.has(Code::KeyNeeded, Cost::Soon).await;
+    scene.names(Some((Code::KeyNeeded, Cost::Soon))).await;
 }
 
 #[tokio::test]
@@ -270,12 +270,12 @@ async fn a_cluster_without_a_spare_rings_once() {
 }
 
 #[tokio::test]
-async fn a_node_without_the_key_and_a_second_signer_ring() {
+async fn a_missing_key_a_second_baker_and_a_second_signer() {
     let mut scene = Scene::healthy().await;
     let keys = scene.bakery.world.node(3).data_dir().join("keys");
     fs::remove_file(keys.join(format!("{}.key", scene.bakery.hash))).unwrap();
     scene.restart_with(3, |text| text);
-    scene.has(Code::KeyMissing, Cost::Soon).await;
+    scene.has(Code::KeyMissing, Cost::Later).await;
     scene.baker(Baker::HasTwin);
     scene.has(Code::Conflict, Cost::Now).await;
     scene.baker(Baker::Off);
@@ -300,6 +300,7 @@ async fn what_costs_nothing_yet_does_not_ring() {
     scene.bakery.chain.facts().pong = "OK (not found)";
     assert!(scene.has(Code::Setting, Cost::Later).await.what.contains("heartbeat_url"));
     scene.bakery.chain.facts().pong = "OK";
+    scene.is_well().await;
     scene.bakery.chain.facts().fault = Fault::NoJson;
     assert!(scene.has(Code::Setting, Cost::Later).await.what.contains("octez_node"));
     scene.bakery.chain.facts().fault = Fault::None;

@@ -105,7 +105,7 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     let hash = bakery.key.hash();
     bakery.chain.facts().baker = Some((hash, hash));
     let leader = bakery.world.leader().await;
-    bakery.is_silent(leader, "no key may sign").await;
+    bakery.is_silent(leader, "No key is enrolled").await;
     bakery.enroll(&["--chain", &format!("{CHAIN}=90")]).await;
     bakery.bake(100, Kind::ALL).await;
     bakery.is_well().await;
@@ -113,8 +113,8 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
     // A small baker has no turn for six minutes. Then it has one, and is off.
     bakery.chain.asked("secret", 6).await;
     bakery.chain.facts().missed = 1;
-    bakery.is_silent(leader, "check that your baker runs").await;
-    bakery.shows("attestations are missed").await;
+    bakery.is_silent(leader, "Check that your baker runs").await;
+    bakery.shows("the chain counts them as missed").await;
     bakery.bake(101, Kind::ALL).await;
     bakery.is_well().await;
 
@@ -127,8 +127,8 @@ async fn heartbeats_stop_when_the_baker_needs_attention() {
 
     // The octez-node is stuck, so the baker asks for nothing, and nothing counts as missed.
     bakery.chain.facts().fault = Fault::Stuck;
-    bakery.is_silent(leader, ": no signature for").await;
-    bakery.shows("the octez-node is not synced").await;
+    bakery.is_silent(leader, "has signed no attestations for").await;
+    bakery.shows("nobody looks for another signer").await;
     bakery.chain.facts().fault = Fault::None;
     bakery.bake(102, Kind::ALL).await;
     bakery.is_well().await;
@@ -166,5 +166,5 @@ async fn a_heartbeat_that_fails_or_is_missing_is_reported() {
     bakery.world.kill(follower);
     bakery.world.start(follower);
     bakery.world.ready().await;
-    bakery.shows(&format!(" on node {follower}, so you get a false alarm")).await;
+    bakery.shows(&format!("heartbeat_url is missing on n{follower}")).await;
 }

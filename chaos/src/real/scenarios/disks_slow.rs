@@ -5,6 +5,8 @@ use std::time::Duration;
 use cli::dev::deadline::wait_for;
 use lossyfs::Slow;
 
+use status::Code;
+
 use crate::real::config::Settings;
 use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
@@ -102,7 +104,8 @@ async fn says(context: &ScenarioContext, asked: u64, node: u64, may_fail: usize)
     let look = async {
         let world = context.world()?;
         let status = world.status(asked).await?;
-        let is_named = status.warnings.iter().any(|text| text.contains(&format!("node {node} answers, but its disk")));
+        let is_named =
+            status.problems().iter().any(|it| it.code == Code::DiskHangs && it.what.starts_with(&format!("n{node} ")));
         let health = (world.passes(node, "livez").await?, world.passes(node, "readyz").await?);
         let is_out = is_named && health == (true, false) && status.leader.is_some_and(|leader| leader != node);
         match status.may_fail == Some(may_fail) && (may_fail > 0 || is_out) {

@@ -8,7 +8,7 @@ use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use node::peers::invitation::firewall;
 use status::words::capital;
-use status::{Code, Cost, Problem, Status, needed_key};
+use status::{Code, Cost, Problem, Status, needed_keys};
 use tezos::{ChainId, PublicKeyHash};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -35,12 +35,10 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
                     Some(baker) => chain.keys_of(baker).await?,
                     None => Vec::new(),
                 };
-                let is_moving_in = keys.iter().all(|key| key.pending.is_some() == enabled.contains(&key.hash));
-                for key in keys.iter().filter(|key| key.pending.is_some() || !is_moving_in) {
-                    let enrolled = reports.enrolled(key.hash).map(|it| (it.enabled, &it.policy));
-                    let is_known = problems.iter().any(|it| it.key == Some(key.hash) && it.cost <= Cost::Soon);
-                    problems.extend(needed_key(key, id, enrolled, &status.rivals).filter(|_| !is_known));
-                }
+                let enrolled = |hash| reports.enrolled(hash).map(|it| (it.enabled, &it.policy));
+                let mut needed = needed_keys(&keys, id, enrolled, &status.rivals);
+                needed.retain(|new| !problems.iter().any(|it| it.key == new.key && it.cost <= Cost::Soon));
+                problems.extend(needed);
                 other_signers(findings, (chain, id), &node, &enabled).await
             };
             let failed = compared.await.err().filter(|_| problems.iter().all(|it| it.code != Code::Setting));

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::os::unix::net::UnixStream;
 use std::panic::resume_unwind;
+use std::path::PathBuf;
 use std::{fs, thread};
 
 use node::config::{Config, KeystoreConfig, PasswordSource};
@@ -12,6 +13,7 @@ use node::keys::{Keyring, credential};
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use status::{Cost, Problem, Status};
+use tezos::PublicKeyHash;
 
 use super::findings::{Findings, found};
 use crate::local::machine::{Machine, NEVER_RETURNS, run, systemctl};
@@ -49,13 +51,16 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<S
 /// Says what to do with a machine whose node was removed from its cluster.
 fn retired(config: &Config) -> Option<Problem> {
     let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let has_files = |dir: &&std::path::Path| fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some());
-    let files: Vec<_> = dirs.filter(has_files).map(|dir| format!("{:?}/tz*", dir.display().to_string())).collect();
+    let paths = dirs.flat_map(fs::read_dir).flatten().flatten().map(|file| file.path());
+    let is_key =
+        |path: &PathBuf| path.file_stem().and_then(|name| name.to_str()?.parse::<PublicKeyHash>().ok()).is_some();
+    let files: Vec<_> = paths.filter(is_key).map(|path| format!("{path:?}")).collect();
     let problem = found(Cost::Now, "This node was removed from its cluster, and can never return");
     (DataDir::cluster_at(&config.data_dir)? == ClusterState::Removed).then(|| match files.is_empty() {
         true => problem.next("Leave it off. It has no key files."),
         false => problem.run(
-            "It still has your secret keys. If `quorate key check` succeeds on a node that works, erase them here",
+            "It still has secret keys, and may have the only copy. Run `quorate key list` on a node that works. Only if that\n\
+             shows a secret key or a share there for each of these files, erase them here",
             format!("shred -u {}", files.join(" ")),
         ),
     })

@@ -75,7 +75,8 @@ async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result
         return Ok(());
     }
     check::print_missing(node, &check::enabled_keys(node).await?).await;
-    output::line(&settled(node).await?.conclusion());
+    let status = settled(node).await?;
+    status.not_baking.iter().chain([&status.summary()]).for_each(|text| output::line(text));
     Ok(())
 }
 

@@ -30,6 +30,8 @@ async fn tried(text: &str) -> Result<Option<HeartbeatUrl>, ExitError> {
     }
     let url = HeartbeatUrl::try_from(text.to_owned()).map_err(|what| ExitError::new(Exit::Config, what))?;
     heartbeat_url::request(&url).await.map_err(ExitError::failed)?;
-    talk::remark(&format!("{url} has taken a test. The check there must be green now."));
+    talk::remark(&format!(
+        "{url} has taken a test. The check there must be green now.\nIf your key is not enrolled within five minutes, it rings once."
+    ));
     Ok(Some(url))
 }

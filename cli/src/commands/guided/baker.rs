@@ -64,10 +64,10 @@ impl Baker {
         let check = async |text: &str| {
             let unknown = || ExitError::failed("There is no baker with this address. Copy it again.");
             let address = text.parse().map_err(|_wrong| unknown())?;
-            let keys = chain.keys_of(address).await.map_err(|error| match error.what {
+            let keys = chain.keys_of(address).await.map_err(|error| match error.status {
                 // That is how an octez-node says it.
-                what if what.contains(": 500 ") || what.contains(": 404 ") => unknown(),
-                what => ExitError::failed(what),
+                Some(404 | 500) => unknown(),
+                Some(_) | None => error.into(),
             })?;
             keys.iter().for_each(|key| remark(&describe(key)));
             (!keys.is_empty()).then_some(Self { address, keys, authorized: Vec::new() }).ok_or_else(unknown)

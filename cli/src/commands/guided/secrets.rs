@@ -62,7 +62,7 @@ impl Secrets {
     }
 
     fn find(&self, text: &str, name: Option<&str>, key: PublicKeyHash) -> Result<SecretKey, ExitError> {
-        SecretInput::find(text, name, key, self.password_file.as_deref())
+        SecretInput::find(text, name, key, self.password_file.as_deref(), "")
     }
 
     async fn ask(&self, machine: &Machine, key: PublicKeyHash, what: &str) -> Result<(), ExitError> {
@@ -93,11 +93,10 @@ impl Secrets {
                 );
                 continue;
             }
-            match self.find(&text, None, key) {
+            let next =
+                " Paste that one.\nIf that is not your baker, press Ctrl-C, and add --baker tz... to the command.";
+            match SecretInput::find(&text, None, key, self.password_file.as_deref(), next) {
                 Ok(secret) => return import(machine, &secret),
-                Err(error) if error.what.ends_with(&format!("{key}.")) => remark(&format!(
-                    "{error} Paste that one.\nIf that is not your baker, press Ctrl-C, and add --baker tz... to the command."
-                )),
                 Err(error) => remark(&error.what),
             }
         }

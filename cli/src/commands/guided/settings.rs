@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use super::place::{PORTS, Place, is_own, is_private, public};
 use super::talk;
 use crate::local::machine::Machine;
+use crate::local::output::note;
 use crate::local::user::PACKAGE_DIR;
 
 /// Writes the first `node.toml` of a machine, and its password.
@@ -116,6 +117,12 @@ pub(super) fn edit(machine: &Machine, change: impl FnOnce(&str) -> String) -> Re
         Ok(password) if has_secret(&config) && is_ours(machine) => (was.mode() & !0o007, password.gid()),
         Ok(_) | Err(_) => (was.mode(), was.gid()),
     };
+    if has_secret(&config) && mode & 0o004 != 0 {
+        note(&format!(
+            "Every user here can read the secret URL in {}. Let only root and the node read it.",
+            file.display()
+        ));
+    }
     put(&file, new.as_bytes(), mode, (Some(was.uid()), Some(group)))?;
     Ok(old)
 }

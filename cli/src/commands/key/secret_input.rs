@@ -137,11 +137,13 @@ impl SecretInput {
     }
 
     /// Finds one key in a text that may have several. With its `name`, no password of another one is asked for.
+    /// `next` ends the error for a wrong key.
     pub(in crate::commands) fn find(
         text: &str,
         name: Option<&str>,
         key: PublicKeyHash,
         password_file: Option<&Path>,
+        next: &str,
     ) -> Result<SecretKey, ExitError> {
         let open = |secret: Result<Secret, String>| {
             let secret = match secret.map_err(ExitError::failed)? {
@@ -154,7 +156,9 @@ impl SecretInput {
             };
             match secret.public_key().hash() {
                 found if found == key => Ok(secret),
-                other => Err(ExitError::failed(format!("This is the key of {other}.\nYour baker signs with {key}."))),
+                other => {
+                    Err(ExitError::failed(format!("This is the key of {other}.\nYour baker signs with {key}.{next}")))
+                }
             }
         };
         let names = secret_text::names(text);
@@ -163,7 +167,7 @@ impl SecretInput {
         }
         let mut all: Vec<_> = names.iter().map(|name| (name, secret_text::find(text, Some(name)))).collect();
         all.sort_by_key(|(_, secret)| matches!(secret, Ok(Secret::Encrypted(_))));
-        let mut error = ExitError::failed(format!("It is none of these keys.\nYour baker signs with {key}."));
+        let mut error = ExitError::failed(format!("It is none of these keys.\nYour baker signs with {key}.{next}"));
         for (name, secret) in all {
             match &secret {
                 Ok(Secret::Encrypted(other)) if other.curve() != key.curve() => continue,

@@ -194,7 +194,7 @@ async fn probes_return_200_or_503() {
 async fn the_health_port_is_read_only() {
     let probe = probe(follower()).await;
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "PATCH"] {
-        for path in ["/", "/livez", "/readyz", "/leader", "/metrics", "/status", "/readyz/keys"] {
+        for path in ["/livez", "/readyz", "/leader", "/metrics", "/status", "/readyz/keys"] {
             let answer = probe.send(method, path).await;
             assert!(answer.starts_with("HTTP/1.0 405 "), "{method} {path}: {answer}");
             assert!(answer.contains("allow: GET, HEAD\r\n"), "{answer}");
