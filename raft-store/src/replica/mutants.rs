@@ -44,7 +44,8 @@ impl Replica {
     }
 
     fn leads(&self) -> bool {
-        let metrics = self.raft.metrics().borrow_watched();
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
         metrics.current_leader == Some(metrics.id)
     }
 
