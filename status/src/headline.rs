@@ -49,9 +49,13 @@ impl Headline {
         }
         let last_signature_s = within(5);
         let line = |outlook, title: &str, reason| Self { outlook, title: title.to_owned(), reason, last_signature_s };
+        if let Some(first) = problems.first().filter(|_| facts.own().is_some_and(|own| own.facts.stuck.is_some())) {
+            let title = "this node is behind, so only the others know whether your baker gets signatures".to_owned();
+            return Self { outlook: Outlook::Warning, title, reason: first.what.clone(), last_signature_s: None };
+        }
         let waiting = keys().find_map(|key| Some(format!("{} {}", key.hash, waits(facts, key)?)));
         let first = problems.first().filter(|first| first.cost <= Cost::Later);
-        let Some(last) = last_signature_s.map(|age_s| format!("the last one {} ago", duration(age_s))) else {
+        let Some(last) = last_signature_s.map(duration) else {
             return match (waiting, age_s) {
                 (Some(waits), _) => line(Outlook::Warning, &format!("{SIGNS_NOT} yet"), waits),
                 (None, Some(age_s)) => {
@@ -65,13 +69,14 @@ impl Headline {
                 ),
             };
         };
+        let (short, last) = (format!("the last one {last} ago"), format!("the last signature was {last} ago"));
         let but = |what, reason| line(Outlook::Warning, &format!("{SIGNS}, but {what}"), reason);
         // A pending key has no rights yet, so it misses nothing.
         match (first, waiting.filter(|_| keys().any(|key| key.pending().is_none() && waits(facts, key).is_some()))) {
             _ if facts.has_no_spare() && !facts.settling => but("no other node may fail", last),
             (Some(_), _) => but("something needs your attention", last),
             (None, Some(waits)) => but("not with every key", waits),
-            (None, None) => line(Outlook::Good, SIGNS, last),
+            (None, None) => line(Outlook::Good, SIGNS, short),
         }
     }
 }

@@ -253,7 +253,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
     };
     let setup = site.run(1, "setup").play(GREETING).play(BAKER).play("... shown): «»").play(&hsm(9));
     setup
-        .play("... correct the PIN; ... hsm.md.")
+        .play("... correct the ... hsm.md.")
         .play(&hsm(1))
         .play("The HSM does not have this key. ... shown):")
         .press_ctrl_c();

@@ -44,7 +44,7 @@ async fn a_finding_disables_the_key_and_names_the_evidence_r24() {
         assert!(text.contains(&signature) && text.contains(&hex::encode(&bytes)));
     }
     let (_, check) = bakery.world.said(3, &["check"]).await;
-    assert!(check.contains("1. Another signer uses your key"), "{check}");
+    assert!(check.starts_with("Another signer uses your key.\n\n1. "), "{check}");
     println!("{}", crate::status::page::open(&bakery.world, 3, "other-signer").await);
 
     // The alert continues after a power cut.

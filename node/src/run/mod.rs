@@ -265,7 +265,7 @@ async fn bind(field: &str, address: SocketAddr) -> Result<TcpListener, ExitError
         let (ip, port) = (address.ip(), address.port());
         let advice = match Errno::from_io_error(&error) {
             Some(Errno::ADDRNOTAVAIL) => {
-                format!("add {ip} to a network interface, or correct {field}")
+                format!("if this machine has a new address, run `quorate setup`. Otherwise add {ip} to a network interface, or correct {field}")
             }
             Some(Errno::AFNOSUPPORT) => "turn on IPv6 in the kernel, or use an IPv4 address".to_owned(),
             Some(Errno::ACCESS) => "use a port above 1023".to_owned(),

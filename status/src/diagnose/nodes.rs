@@ -139,6 +139,11 @@ fn silent(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
     let problem = |code, what| Problem::new(code, cost, format!("{} {what}", node.describe()));
     let invite = if node.votes { "quorate invite".to_owned() } else { format!("quorate invite {name}") };
     match node.silence {
+        // Its last hello has said so, and it cannot start at the old address.
+        None if let Some(moved) = moved(node, cost) => {
+            let next = format!("If it is lost for good, run `{invite}` on a node that works. {}", moved.next);
+            moved.next(next)
+        }
         Some(Silence::OtherVersion) => problem(Code::OtherVersion, "runs a version that cannot talk to the others")
             .next("Install the newest version there, and restart it."),
         Some(Silence::Stranger) if node.status == NodeStatus::Joining => {

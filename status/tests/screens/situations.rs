@@ -97,6 +97,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         (node.note.faults, node.note.checks, node.stuck) = (vec![Fault::AddressGone], [].into(), Some(Stuck::Behind));
         it.nodes[0].facts.unreachable.insert(3);
     }),
+    ("new address, and then a restart", |it| dead(it, 3).facts.note.faults = vec![Fault::AddressGone]),
     ("link cut", |it| {
         sick(it, 3).facts.stuck = Some(Stuck::Behind);
         it.nodes[0].facts.unreachable.insert(3);

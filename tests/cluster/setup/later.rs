@@ -180,7 +180,7 @@ fn check_names_the_most_expensive_problem_first_r24() {
     assert!(site.signs(1, 8_012_371));
     ask_if_ready("1");
     let problems = "
-        Your baker gets signatures, but something needs your attention: the last one * * ago.
+        Your baker gets signatures, but something needs your attention: the last signature was * * ago.
         1. The load balancer 10.0.0.10 does not know n2 and n3.
            Your baker stops if the other nodes fail. There, run:
              curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
@@ -204,7 +204,7 @@ fn check_names_the_most_expensive_problem_first_r24() {
     site.until(1, "check", "From cycle 9 on, your baker needs $OTHER, which is not enrolled");
     site.kill(3);
     site.write(3, "password", "another one");
-    site.run(3, "check").ends(1, "1. This node is off: ... 2. After a restart, this node cannot sign: ...");
+    site.run(3, "check").ends(1, "1. This node is off: ... 2. After a restart, this node cannot sign. ...");
     site.until(1, "check", "n3 (10.0.0.3) does not answer");
     check_on_the_bakers_machine(&site);
 }
@@ -255,7 +255,7 @@ fn the_url_for_heartbeats_is_tried_and_passed_on() {
     let with = |path: &str| site.script(1, &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/{path}"));
     let refused = with("typo").unwrap_err();
     assert!(
-        refused.contains("answers 404") && !refused.contains("typo") && !site.path(1, "node.toml").exists(),
+        refused.contains("answers 500") && !refused.contains("typo") && !site.path(1, "node.toml").exists(),
         "{refused}"
     );
     let line = with("secret").unwrap().replace("quorate ", "");

@@ -114,10 +114,19 @@ impl Scene {
         // Ages and counts go on.
         let words = |text: &str| text.replace(|it: char| it.is_ascii_digit() || it == 's', "");
         let mut shown = Vec::<Problem>::new();
-        for id in (1..=3).filter(|id| world.node(*id).pid().is_some()) {
+        let running = || (1..=3).filter(|id| world.node(*id).pid().is_some());
+        for id in running() {
             let look = || async {
                 let problems = world.cluster.status(id).await.map_err(|error| error.to_string())?.problems();
                 let first = problems.first().cloned();
+                let mut firsts = Vec::new();
+                for other in running() {
+                    let status = world.cluster.status(other).await.map_err(|error| error.to_string())?;
+                    firsts.push(status.problems().first().map(|it| words(&it.what)));
+                }
+                if firsts.iter().any(|other| *other != first.as_ref().map(|it| words(&it.what))) {
+                    return Err(format!("the nodes say {firsts:#?}"));
+                }
                 let wrong = |shown: &str| Err(format!("node {id} has {problems:#?}, and shows\n{shown}"));
                 if first.as_ref().map(|it| (it.code, it.cost)) != cause {
                     return wrong("");
@@ -146,7 +155,6 @@ impl Scene {
             };
             shown.extend(wait_for(&format!("{cause:?}"), PATIENCE * 2, look).await.unwrap());
         }
-        assert!(shown.windows(2).all(|pair| words(&pair[0].what) == words(&pair[1].what)), "{shown:#?}");
         shown
     }
 

@@ -22,8 +22,11 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());
     let headline = if status.not_baking.is_some() { status.signing.title.clone() } else { status.signing.to_string() };
     findings.title = (!headline.is_empty()).then(|| format!("{}.", capital(&headline)));
+    let applied = |id| status.nodes.iter().find(|node| Some(node.id) == id).and_then(|node| node.applied);
+    let is_cut_off = applied(status.me) < applied(status.leader)
+        && problems.iter().any(|it| matches!(it.code, Code::NewAddress | Code::LinkCut | Code::DiskHangs));
     // Without a leader, the rest would only show what follows from that. Beside a rival, it would keep this cluster going.
-    if status.leader.is_some() && !status.has_given_way() {
+    if status.leader.is_some() && !is_cut_off && !status.has_given_way() {
         let reports = node.keys().await?;
         let enabled = reports.keys.iter().filter(|key| key.enrolled.as_ref().is_some_and(|it| it.enabled));
         let enabled: Vec<_> = enabled.map(|key| key.public_key_hash).collect();

@@ -70,7 +70,9 @@ fn retired(config: &Config) -> Option<Problem> {
 fn off(machine: &Machine, config: &Config, error: &ExitError, is_set_up: bool) -> Problem {
     let problem = |what: String| found(Cost::Now, what);
     if UnixStream::connect(config.admin_socket()).is_ok() {
-        return problem(error.what.clone());
+        let restart = if machine.is_service() { "with `systemctl restart quorate`" } else { "its process" };
+        let next = format!("If this stays, read `dmesg`, and restart {restart}.\nThe request has failed with: {error}");
+        return problem("This node runs, but does not answer".to_owned()).next(next);
     }
     if !machine.has_node() {
         let next =
