@@ -49,8 +49,8 @@ impl Recent {
         let place = (new.last.key, kind, new.last.reason);
         if let Some((at, before)) = self.unsigned.remove(&place) {
             new.last.count = before.last.count.saturating_add(1);
-            // No signature ends a row of unknown keys or kinds.
-            if at.elapsed() < NEWS || new.last.key.is_some() && new.kind.is_some() {
+            // No signature ends a row of unknown keys or kinds, and one of another node ends no row of failures.
+            if at.elapsed() < NEWS || new.last.key.is_some() && new.kind.is_some() && !new.last.reason.is_failure() {
                 new.in_a_row = before.in_a_row.saturating_add(1);
             }
             new.levels.extend(before.levels.into_iter().rev().take(LEVELS_MAX).filter(|_| at.elapsed() < NEWS));

@@ -128,8 +128,10 @@ fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
         true => key.signed_s(),
         false => key.signed.get(&kind).map(|(_, age_s)| *age_s),
     });
-    // Both ages are rounded. A failure can come after its own grant, so only a later one mends it.
-    let is_granted = signed_s.is_some_and(|signed_s| match last.reason.is_failure() && is_repeated {
+    // A failure can come after its own grant, so only a later one mends it. The next block may be hours away.
+    let is_failing = last.reason.is_failure() && is_repeated && *kind != Some(Kind::Block);
+    // Both ages are rounded.
+    let is_granted = signed_s.is_some_and(|signed_s| match is_failing {
         true => signed_s.saturating_add(2) < last.age_s,
         false => signed_s <= last.age_s.saturating_add(2),
     });

@@ -192,6 +192,10 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("block of a stranger", |it| {
         answered(it, Reason::NotAuthenticated, 1, "missing authentication").kind = Some(tezos::Kind::Block)
     }),
+    ("block that another node has signed", |it| {
+        let failed = answered(it, Reason::NoLeader, 3, "no leader");
+        (failed.kind, failed.last.age_s) = (Some(tezos::Kind::Block), 56);
+    }),
     ("monitor of one node", |it| {
         it.nodes[0].facts.note.checks.insert([10, 0, 0, 77].into(), 50);
     }),

@@ -24,7 +24,9 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     findings.title = (!headline.is_empty()).then(|| format!("{}.", capital(&headline)));
     let applied = |id| status.nodes.iter().find(|node| Some(node.id) == id).and_then(|node| node.applied);
     let is_cut_off = applied(status.me) < applied(status.leader)
-        && problems.iter().any(|it| matches!(it.code, Code::NewAddress | Code::LinkCut | Code::DiskHangs));
+        && problems
+            .iter()
+            .any(|it| matches!(it.code, Code::NewAddress | Code::LinkCut | Code::DiskHangs | Code::NodeBehind));
     // Without a leader, the rest would only show what follows from that. Beside a rival, it would keep this cluster going.
     if status.leader.is_some() && !is_cut_off && !status.has_given_way() {
         let reports = node.keys().await?;

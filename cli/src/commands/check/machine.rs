@@ -59,8 +59,8 @@ fn retired(config: &Config) -> Option<Problem> {
     (DataDir::cluster_at(&config.data_dir)? == ClusterState::Removed).then(|| match files.is_empty() {
         true => problem.next("Leave it off. It has no key files."),
         false => problem.run(
-            "It still has secret keys, and may have the only copy. Run `quorate key list` on a node that works. Only if that\n\
-             shows a secret key or a share there for each of these files, erase them here",
+            "It may have the only copy of these keys. On a node that works, `quorate key check` must succeed, and\n\
+             `quorate key list` must show each of them as enabled. Only then, erase them here",
             format!("shred -u {}", files.join(" ")),
         ),
     })
