@@ -1,6 +1,6 @@
 //! What may be signed: the state that all nodes agree on, the commands that change it, and the policy of a key.
 //!
-//! Start with [`apply()`], which every node runs for every committed entry. Then read [`policy`].
+//! Every node runs [`apply()`] for each committed entry. Read that first, and then [`policy`].
 //!
 //! **Invariant:** this crate knows no disk, network, clock or runtime.
 

@@ -204,7 +204,7 @@ pub struct KeyFacts {
     pub is_partial: bool,
     /// The attestations that the chain counts as missed today, if it has answered lately.
     pub missed: Option<u32>,
-    /// At most so many seconds ago, it has missed one.
+    /// An upper limit for the age of its last missed attestation, in seconds.
     pub missed_s: Option<u64>,
     /// How many it has missed since it last worked well.
     pub missing: u32,

@@ -45,7 +45,7 @@ pub enum Fault {
     Setting { name: String, error: String },
     /// A keystore or a share cannot be used. The error says what to do.
     Keystore { error: String },
-    /// The HTTPS certificate in this file ends in so many hours; 0 if it has ended.
+    /// The HTTPS certificate in this file ends soon. `hours` is the time left, or 0 if it has ended.
     Certificate { path: String, hours: u64 },
     /// The machine no longer has the address that the node listens on.
     AddressGone,

@@ -1,4 +1,4 @@
-//! Finds the keys that do not earn what they should. Each kind of message is judged by itself.
+//! Finds the keys that lose rewards. Each kind of message is checked separately.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ use crate::{BakerKey, Code, Cost, Facts, Fault, KeyFacts, LEVEL_S, Problem, Reas
 const QUIET_MINUTES: u64 = 5;
 /// A refusal counts for this number of minutes, unless a signature follows. That is long enough for a phone to ring.
 const REFUSED_MINUTES: u64 = 10;
-/// So many misses or refusals in a row are no accident.
+/// The number of misses or refusals in a row that counts as a problem.
 const FEW: u32 = 3;
-/// So many misses are more than the end of an outage leaves.
+/// The number of misses that stops the heartbeats. The end of an outage leaves fewer.
 const MANY: u32 = 15;
 
 /// The keys in `found` have a cause already.

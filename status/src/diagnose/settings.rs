@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::words::and;
 use crate::{Code, Cost, Facts, Fault, NodeReport, Problem};
 
-/// A backup is good for so many seconds.
+/// The age in seconds above which a backup is too old.
 const BACKUP_S: u64 = 2 * 86_400;
 
 pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {

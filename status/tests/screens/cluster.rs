@@ -126,7 +126,7 @@ pub(crate) fn dead(facts: &mut Facts, id: usize) -> &mut NodeReport {
     node
 }
 
-/// Lets the last attestation be so many seconds old. The chain counts the later ones as missed.
+/// Sets the age of the last attestation. The chain counts the later ones as missed.
 pub(crate) fn silent(facts: &mut Facts, seconds: u32) {
     let (key, last) = (the_key(facts), level(HEAD - seconds / 6));
     key.signed.insert(Kind::Attestation, (last, seconds.into()));

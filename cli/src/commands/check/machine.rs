@@ -60,7 +60,7 @@ fn retired(config: &Config) -> Option<Problem> {
         true => problem.next("Leave it off. It has no key files."),
         false => problem.run(
             "It may have the only copy of these keys. On a node that works, `quorate key check` must succeed, and\n\
-             `quorate key list` must show each of them as enabled. Only then, erase them here",
+             `quorate key list` must show each of them as enabled. Only then, erase them on this machine, not on that node",
             format!("shred -u {}", files.join(" ")),
         ),
     })

@@ -112,7 +112,7 @@ async fn slow_headers_and_bodies_time_out_r44() {
     );
 
     let mut idle = served.connect().await;
-    assert_eq!(until_closed(&mut idle).await, "", "an idle connection costs a place, not for ever");
+    assert_eq!(until_closed(&mut idle).await, "", "the server closes an idle connection");
 }
 
 #[tokio::test]

@@ -66,7 +66,7 @@ fn an_idle_cluster_of_one_node_is_ready() {
 fn a_leader_and_a_follower_are_ready() {
     assert!(health(&leader()).is_ready());
     assert!(health(&leader()).leads);
-    assert!(health(&follower()).is_ready(), "a follower needs no secret of its own");
+    assert!(health(&follower()).is_ready(), "a follower is ready without a secret key");
     assert!(!health(&follower()).leads);
 }
 
