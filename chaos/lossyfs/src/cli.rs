@@ -79,7 +79,7 @@ enum Failure {
     Print(#[from] io::Error),
 }
 
-/// Runs the command. A mount ends with the command `stop`, with `umount`, or with the process.
+/// Runs the command. A mount ends with the command `stop`, with `umount`, SIGINT or SIGTERM.
 #[must_use]
 pub fn run(args: &Args) -> ExitCode {
     let result = match (&args.command, &args.mountpoint, &args.control) {
@@ -106,7 +106,7 @@ fn serve(point: &Path, control: &Path, args: &Args) -> Result<ExitCode, Failure>
     let signals = Signals::hold().map_err(Failure::Signals)?;
     // Both are dropped when this function returns: first the mount, then the socket.
     let bound = socket::listen(control).map_err(at)?;
-    let mount = Mount::start_for_process(point, args.options())?;
+    let mount = Mount::start(point, args.options())?;
     let (stop, stopped) = mpsc::channel();
     signals.tell(stop.clone()).map_err(Failure::Signals)?;
     socket::answer(&bound, mount.control(), stop).map_err(at)?;

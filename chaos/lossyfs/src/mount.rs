@@ -89,29 +89,13 @@ impl Mount {
     /// **Invariant:** these threads access no file system. Other threads may use the mount, unless
     /// they hold something that these threads need.
     pub fn start(point: impl AsRef<Path>, options: Options) -> Result<Self, MountError> {
-        Self::attach(point.as_ref(), options, &config())
-    }
-
-    /// Like [`Self::start`], for a process that does nothing else. The mount also ends if it is
-    /// killed.
-    ///
-    /// `fusermount3` takes care of that. It must not be used in a process that starts others,
-    /// because they would inherit the FUSE device.
-    pub(crate) fn start_for_process(point: &Path, options: Options) -> Result<Self, MountError> {
-        let mut config = config();
-        if config.acl == SessionACL::All && helper() {
-            config.mount_options.push(MountOption::AutoUnmount);
-        }
-        Self::attach(point, options, &config)
-    }
-
-    fn attach(point: &Path, options: Options, config: &Config) -> Result<Self, MountError> {
+        let point = point.as_ref();
         let refused = |error| MountError::Point { point: point.to_owned(), error };
         let point = directory(point)?;
         let metadata = fs::metadata(&point).map_err(refused)?;
         let access = Access { mode: permissions(metadata.mode()), uid: metadata.uid(), gid: metadata.gid() };
         let power = Power::new(Disk::new(options, access));
-        let session = fuser::spawn_mount(Server::new(Arc::clone(&power)), &point, config).map_err(refused)?;
+        let session = fuser::spawn_mount(Server::new(Arc::clone(&power)), &point, &config()).map_err(refused)?;
         let mount = Self { point, power: Arc::clone(&power), session: Some(session) };
         thread::Builder::new()
             .name("lossyfs-slow".to_owned())

@@ -22,7 +22,6 @@ impl Drop for Program {
         // Most tests have already ended it.
         let _ended = self.child.kill();
         let _reaped = self.child.wait();
-        // `fusermount3` cannot unmount a directory that is in use, so unmount before removing it.
         let _unmounted = lossyfs::detach_below(self.directory.path());
     }
 }
@@ -233,29 +232,16 @@ fn only_an_unused_socket_is_replaced() {
 }
 
 #[test]
-fn the_mount_ends_with_its_process() {
-    for kill in [false, true] {
-        let Some(mut program) = Program::start() else {
-            return;
-        };
-        let data = program.directory.path().join("data");
-        assert!(is_mounted(&data));
-        if kill {
-            program.child.kill().unwrap();
-        } else {
-            assert!(program.ctl("stop").status.success());
-        }
-        assert_eq!(program.child.wait().unwrap().success(), !kill);
-        if kill && !crate::rig::is_root() {
-            return;
-        }
-        // `fusermount3` unmounts shortly after the process has ended.
-        while kill && is_mounted(&data) {
-            std::thread::yield_now();
-        }
-        assert!(!is_mounted(&data));
-        assert!(kill || !program.directory.path().join("control").exists());
-    }
+fn stop_removes_the_mount_and_the_socket() {
+    let Some(mut program) = Program::start() else {
+        return;
+    };
+    let data = program.directory.path().join("data");
+    assert!(is_mounted(&data));
+    assert!(program.ctl("stop").status.success());
+    assert!(program.child.wait().unwrap().success());
+    assert!(!is_mounted(&data));
+    assert!(!program.directory.path().join("control").exists());
 }
 
 #[test]
@@ -264,11 +250,12 @@ fn a_stale_mount_is_unmounted_and_returned() {
         return;
     };
     let data = program.directory.path().join("data").canonicalize().unwrap();
+    program.child.kill().unwrap();
+    program.child.wait().unwrap();
     let take_away = || lossyfs::detach_below(program.directory.path()).unwrap();
     assert_eq!(take_away(), std::slice::from_ref(&data));
     assert!(!is_mounted(&data));
     assert!(take_away().is_empty());
-    program.child.kill().unwrap();
 }
 
 #[test]

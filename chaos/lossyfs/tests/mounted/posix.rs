@@ -125,8 +125,10 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
     assert_eq!(rig.control.stats().used_bytes, 3 * 4096);
     drop(file);
     // The kernel reports the last close with a delay.
+    let started = std::time::Instant::now();
     while rig.control.stats().used_bytes > 0 {
-        std::thread::yield_now();
+        assert!(started.elapsed().as_secs() < 60, "the space of the file was never freed");
+        std::thread::sleep(std::time::Duration::from_millis(1));
     }
 }
 
