@@ -104,7 +104,8 @@ fn random_may_keep_later_changes_only() {
 fn sectors(survival: Survival, seed: u64) -> Option<Vec<bool>> {
     let rig = Rig::start(Options::strict())?;
     let file = rig.durable("file", &[1; 20 * 512]);
-    file.write_all_at(&[2; 9000], 300).unwrap();
+    // The kernel splits a write where the memory is not present, as that of a constant may be.
+    file.write_all_at(&std::hint::black_box(vec![2; 9000]), 300).unwrap();
     rig.control.reboot(survival, seed);
     let read = rig.read("file").unwrap();
     assert_eq!(read.len(), 20 * 512);
