@@ -246,16 +246,20 @@ fn stop_removes_the_mount_and_the_socket() {
 
 #[test]
 fn a_stale_mount_is_unmounted_and_returned() {
-    let Some(mut program) = Program::start() else {
-        return;
-    };
-    let data = program.directory.path().join("data").canonicalize().unwrap();
-    program.child.kill().unwrap();
-    program.child.wait().unwrap();
-    let take_away = || lossyfs::detach_below(program.directory.path()).unwrap();
-    assert_eq!(take_away(), std::slice::from_ref(&data));
-    assert!(!is_mounted(&data));
-    assert!(take_away().is_empty());
+    for is_killed in [false, true] {
+        let Some(mut program) = Program::start() else {
+            return;
+        };
+        let data = program.directory.path().join("data").canonicalize().unwrap();
+        if is_killed {
+            program.child.kill().unwrap();
+            program.child.wait().unwrap();
+        }
+        let take_away = || lossyfs::detach_below(program.directory.path()).unwrap();
+        assert_eq!(take_away(), std::slice::from_ref(&data));
+        assert!(!is_mounted(&data));
+        assert!(take_away().is_empty());
+    }
 }
 
 #[test]
