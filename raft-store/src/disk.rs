@@ -11,6 +11,7 @@ use std::{
 };
 
 use rustix::process::geteuid;
+use tezos::printed::shell;
 
 /// The exit code of a process whose disk failed (`EX_IOERR`).
 pub const EXIT_IO: u8 = 74;
@@ -33,12 +34,13 @@ pub fn exit_on_io_error(what: &str, path: &Path, error: &dyn std::error::Error) 
 /// ends the process.
 pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
     let staged = staged(path);
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&staged)
+    // What has this name already may be a link, or have another owner or mode.
+    let create = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged);
+    let mut file = create()
+        .or_else(|error| match error.kind() == io::ErrorKind::AlreadyExists {
+            true => fs::remove_file(&staged).and_then(|()| create()),
+            false => Err(error),
+        })
         .map_err(|error| at(&staged, error))?;
     for piece in pieces {
         file.write_all(piece).map_err(|error| at(&staged, error))?;
@@ -171,7 +173,7 @@ pub fn at(path: &Path, error: io::Error) -> io::Error {
 /// Returns what to do after an error in a directory.
 fn advice(dir: &Path, kind: io::ErrorKind) -> String {
     let is_own = || fs::metadata(dir).is_ok_and(|dir| dir.uid() == geteuid().as_raw());
-    let dir = dir.display();
+    let dir = shell(dir);
     if kind == io::ErrorKind::PermissionDenied && is_own() {
         return format!("another user has created it: run `sudo chown -R --reference={dir} {dir}`");
     }

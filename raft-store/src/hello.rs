@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rules::member::{DiskHealth, Fingerprint, Power};
 use rules::mutant::{self, Mutant};
+use rules::names::{Address, Version};
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 
@@ -65,11 +66,11 @@ pub struct Hello {
     /// The nodes that it cannot reach, although they may reach it.
     pub unreachable: BTreeSet<u64>,
     /// `host:port` of its peer port.
-    pub address: String,
+    pub address: Address,
     /// Where it reaches its peers. Two nodes that moved at the same time find each other with this.
-    pub peer_addresses: BTreeMap<u64, String>,
+    pub peer_addresses: BTreeMap<u64, Address>,
     /// Its version of Quorate.
-    pub version: String,
+    pub version: Version,
     /// Its clock, as the time since 1970. Only operators see it.
     pub clock: Duration,
     /// What later versions add. Without it, they could not talk to this one.
@@ -85,7 +86,7 @@ pub struct PeerRecord {
     vote: Option<Vote>,
     #[serde(with = "as_form")]
     committed: Option<LogId>,
-    /// Its last address.
+    /// Its last address. Versions up to 0.6.0 stored any text.
     pub(crate) address: Option<String>,
 }
 
@@ -126,7 +127,7 @@ impl PeerRecord {
         self.boot = Some(hello.boot);
         self.vote = hello.vote;
         self.committed = self.committed.max(hello.committed);
-        self.address = Some(hello.address.clone());
+        self.address = Some(hello.address.to_string());
         Ok(())
     }
 

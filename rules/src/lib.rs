@@ -9,6 +9,7 @@ pub mod command;
 pub mod lost_cluster;
 pub mod member;
 pub mod mutant;
+pub mod names;
 pub mod policy;
 pub mod state;
 

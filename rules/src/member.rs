@@ -5,11 +5,14 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::names::Address;
+
 /// A member of the cluster.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Member {
     /// `host:port` of the peer listener.
-    pub address: String,
+    #[serde(deserialize_with = "Address::stored")]
+    pub address: Address,
     /// The hash of the node's TLS key. It identifies the node.
     pub fingerprint: Fingerprint,
 }

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rules::member::{DiskHealth, Fingerprint, Power};
+use rules::names::{Address, Version};
 use rules::state::{KeyRole, NodeStatus, Policy};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use crate::words::short;
 use crate::{Fault, Finding, Note, OldNode, Reason, Rival, Unsigned};
 
 /// The time between two levels on Mainnet.
@@ -48,7 +48,7 @@ pub struct Facts {
     /// Whether nodes still connect, or check a key that was just enrolled. A moment later, the status may look better.
     pub settling: bool,
     /// The members of a new cluster that this node waits for. `quorate cluster bootstrap` must run on each.
-    pub bootstrap_on: Vec<String>,
+    pub bootstrap_on: Vec<Address>,
     /// Why the leader would not see another signer.
     pub not_watched: Option<String>,
     /// Whether this node has just started, and not all others have accepted it yet.
@@ -83,7 +83,7 @@ pub struct NodeReport {
     #[serde(default)]
     pub name: String,
     /// The address for other nodes.
-    pub address: String,
+    pub address: Address,
     /// The fingerprint of its key.
     pub fingerprint: Fingerprint,
     /// What it does.
@@ -93,7 +93,7 @@ pub struct NodeReport {
     /// Whether it votes now.
     pub votes: bool,
     /// Its version of Quorate.
-    pub version: Option<String>,
+    pub version: Option<Version>,
     /// The index of the last entry that it has applied.
     pub applied: Option<u64>,
     /// How often it was started.
@@ -253,14 +253,14 @@ impl Facts {
             true => node.name.clone(),
             false => format!("n{}", node.id),
         };
-        self.voters().filter_map(|node| Some((name(node), node.address.rsplit_once(':')?.0))).collect()
+        self.voters().map(|node| (name(node), node.address.host())).collect()
     }
 
     /// Returns the id of the node with this name, address or id. An id need not be a member any more.
     pub fn find(&self, text: &str) -> Result<u64, String> {
         let mut found = self.nodes.iter().filter(|node| {
-            let host = node.address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
-            node.name.eq_ignore_ascii_case(text) || node.address == text || host == Some(text)
+            node.name.eq_ignore_ascii_case(text)
+                || Address::typed(text, node.address.port()).as_ref() == Ok(&node.address)
         });
         let what = match (text.parse(), found.next(), found.next()) {
             (Ok(id), ..) | (_, Some(&NodeReport { id, .. }), None) => return Ok(id),
@@ -311,7 +311,7 @@ impl Facts {
 impl NodeReport {
     /// Returns its name and its address.
     pub fn describe(&self) -> String {
-        format!("{} ({})", self.name, short(&self.address))
+        format!("{} ({})", self.name, self.address.short())
     }
 
     /// Returns whether it has sent a hello a moment ago.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
+use rules::names::NodeName;
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
@@ -15,7 +16,7 @@ use crate::words::duration;
 #[serde(default)]
 pub struct Note {
     /// What people call it.
-    pub name: Option<String>,
+    pub name: Option<NodeName>,
     /// How often each client has asked lately whether the node is ready.
     pub checks: BTreeMap<IpAddr, u32>,
     /// A mark of each setting that must be the same on all nodes. It is empty if the setting is missing.

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use rules::member::{Fingerprint, Member};
+use rules::names::Address;
 use rules::state::State;
 use serde::{Deserialize, Serialize};
+use tezos::printed::shell;
 use tezos::{ChainId, Level, PublicKeyHash, Round, Signature};
 
-use crate::words::short;
 use crate::{Code, Cost, Problem};
 
 /// An attestation or preattestation that another signer has signed. Anyone can verify it with the public key.
@@ -30,7 +31,7 @@ pub struct Finding {
     pub generation: u64,
     /// The address of the node of another cluster that has shown it; `None` if the chain has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shown_by: Option<String>,
+    pub shown_by: Option<Address>,
 }
 
 /// What this cluster does about one key on a card. Later ones weigh more.
@@ -63,7 +64,7 @@ pub struct Rival {
     /// The key.
     pub key: PublicKeyHash,
     /// `host:port` of the node.
-    pub address: String,
+    pub address: Address,
 }
 
 impl Rival {
@@ -75,7 +76,7 @@ impl Rival {
 
     /// Returns what is wrong, and what to do.
     pub(crate) fn words(&self) -> (String, &'static str) {
-        let (at, key) = (short(&self.address), self.key);
+        let (at, key) = (self.address.short(), self.key);
         match self.verdict {
             Verdict::Stranded => {
                 (format!("the node at {at} has {key}, but its cluster has no majority"), "Run `quorate check` there")
@@ -119,7 +120,7 @@ pub struct OldNode {
     /// The id that it has there.
     pub id: u64,
     /// Its last address.
-    pub address: String,
+    pub address: Address,
     /// The fingerprint of its key.
     pub fingerprint: Fingerprint,
     /// Why it does not stop although it runs; `None` if no node was found at its address.
@@ -174,7 +175,7 @@ impl OldNode {
                 .next("It signs too and you get slashed, unless you switch it off now."),
             None => problem(format!("may return at {address}, and is looked for there")).run(
                 "Let it reach this cluster, which stops it permanently. If its disk is destroyed, run",
-                format!("quorate cluster forget {address}"),
+                format!("quorate cluster forget {}", shell(&**address)),
             ),
         }
     }

@@ -96,13 +96,13 @@ fn row(node: &NodeReport) -> [String; 11] {
     notes.extend(untrusted.map(|why| format!("not trusted: {why}")));
     [
         node.id.to_string(),
-        node.address.clone(),
+        node.address.to_string(),
         role.to_owned(),
         number(node.applied),
         number(node.boot),
         node.hello_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms ago")),
         node.keys(),
-        node.version.clone().unwrap_or_else(|| "-".to_owned()),
+        node.version.as_deref().map(str::to_owned).unwrap_or_else(|| "-".to_owned()),
         formats.join(","),
         node.name.clone(),
         notes.join(", "),

@@ -9,11 +9,6 @@ pub fn duration(seconds: u64) -> String {
     }
 }
 
-/// Returns `HOST:PORT` as people type it: without the usual port, and then without brackets.
-pub fn short(address: &str) -> &str {
-    address.strip_suffix(":7101").map_or(address, |host| host.trim_matches(['[', ']']))
-}
-
 /// Joins names with "and".
 pub fn and(names: impl IntoIterator<Item = impl ToString>) -> String {
     let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();

@@ -142,9 +142,9 @@ async fn an_old_node_asks_the_new_node_at_a_peers_address_r39() {
 
     // The disk of the first machine is gone.
     let address = missing(&new, 1).await.old_nodes[0].address.clone();
-    assert_eq!(address, format!("127.0.0.1:{first}"));
+    assert_eq!(*address, format!("127.0.0.1:{first}"));
     let wrong = new.process.run(&["cluster", "forget", "n9:7101", "--yes"]).await.unwrap_err().to_string();
-    assert!(wrong.contains(&address), "{wrong}");
+    assert!(wrong.contains(&*address), "{wrong}");
     new.runs(&["cluster", "forget", &address, "--yes"]).await;
     missing(&new, 0).await;
 }
@@ -187,8 +187,8 @@ async fn ten_claims_a_second_cost_one_line_and_no_signature_r12() {
     // This waits until node 1 has applied the signature. Before that, the key is new there.
     world.quorate(1, &["key", "list"]).await;
     let address = format!("127.0.0.1:{}", world.node(1).ports().peers);
-    let mut card = card_at(&address).await.unwrap().1.unwrap();
-    "forged.example:7".clone_into(&mut card.address);
+    let mut card = card_at(&address.parse().unwrap()).await.unwrap().1.unwrap();
+    card.address = "forged.example:7".parse().unwrap();
     (card.cluster, card.majority) = (Some([0; 16]), [Fingerprint::default()].into());
     let body = codec::encode(&card).unwrap();
     let lines = || fs::read_to_string(world.node(1).log()).unwrap();

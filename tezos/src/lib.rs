@@ -17,6 +17,7 @@ mod key;
 mod level_round;
 pub mod message;
 pub mod possession;
+pub mod printed;
 mod signature;
 mod text_and_binary;
 pub mod typed;

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use rules::names::Address;
 use node::api::SignerService;
 use node::cluster::{Cluster, MemberSpec};
 use node::config::Times;
@@ -43,7 +44,7 @@ pub struct Host {
 #[derive(Default)]
 struct State {
     /// The address for peers.
-    address: String,
+    address: Address,
     boots: u64,
     running: Option<Running>,
     /// A fault replaced the disk: the node may refuse to run, and stays down then.
@@ -107,7 +108,7 @@ impl Host {
     pub fn new(
         environment: &Arc<Environment>,
         machine: Machine,
-        address: Option<String>,
+        address: Option<Address>,
         key: NodeKey,
         disk: MemoryDisk,
     ) -> Arc<Self> {
@@ -134,7 +135,7 @@ impl Host {
     }
 
     /// Returns the address for peers.
-    pub fn address(&self) -> String {
+    pub fn address(&self) -> Address {
         self.state.lock().address.clone()
     }
 
@@ -298,6 +299,6 @@ impl fmt::Debug for Host {
 }
 
 /// Returns an address of the range for documentation (RFC 5737).
-fn own_address(machine: Machine, port: u64) -> String {
-    format!("192.0.2.{}:{port}", machine.0)
+fn own_address(machine: Machine, port: u64) -> Address {
+    format!("192.0.2.{}:{port}", machine.0).parse().unwrap_or_default()
 }

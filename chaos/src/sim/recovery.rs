@@ -9,6 +9,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rules::names::Address;
 use checker::history::Event;
 use cli::dev::message::consensus;
 use cli::recovery::{FirstLevels, MARGIN, OldCluster, export_disk};
@@ -153,7 +154,7 @@ fn lose(
 /// Gives the old machines their power back one after the other, up to `pause` milliseconds apart, and
 /// requests a message from them that the new cluster signs otherwise. Those with the addresses `must_stop`
 /// must stop.
-async fn return_power(world: Arc<World>, old: Vec<Machine>, must_stop: BTreeSet<String>, level: Level, pause: u64) {
+async fn return_power(world: Arc<World>, old: Vec<Machine>, must_stop: BTreeSet<Address>, level: Level, pause: u64) {
     let Some(key) = world.plan.keys.first().cloned() else {
         return;
     };

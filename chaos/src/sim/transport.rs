@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use rules::names::Address;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use node::peers::pins::PinSet;
@@ -26,7 +27,7 @@ pub struct SimTransport {
     /// The machine of the process.
     pub machine: Machine,
     /// The address at which it listens.
-    pub address: String,
+    pub address: Address,
     /// Its key.
     pub key: Fingerprint,
     /// The process.
@@ -88,7 +89,7 @@ impl Transport for SimTransport {
         time: Duration,
     ) -> BoxFuture<'a, Option<(Fingerprint, Answer)>> {
         async move {
-            let (fingerprint, address) = (self.found_at(address).await??, address.to_owned());
+            let (fingerprint, address) = (self.found_at(address).await??, address.parse().ok()?);
             let member = Member { address, fingerprint };
             Some((fingerprint, self.call(0, &member, request, time).await))
         }
@@ -118,7 +119,7 @@ impl SimTransport {
 /// Stops listening when it is dropped.
 struct ListenGuard {
     environment: Weak<Environment>,
-    address: String,
+    address: Address,
     ticket: u64,
 }
 

@@ -13,6 +13,7 @@ use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;
 use serde::de::IntoDeserializer as _;
 use serde::de::value::{Error, StringDeserializer};
+use tezos::typed::is_hidden;
 use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey, PublicKeyHash};
 
 use crate::migrate::highest;
@@ -43,9 +44,9 @@ impl FromStr for KeyRef {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.starts_with("tz") {
-            true => parse(text).map(Self::Hash),
-            false => parse(text).map(Self::Public),
+        match ["edpk", "sppk", "p2pk", "BLpk"].iter().any(|start| text.contains(start)) {
+            true => copied(text).map(Self::Public),
+            false => copied(text).map(Self::Hash),
         }
     }
 }
@@ -146,7 +147,7 @@ pub(super) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
         value: PublicKey,
     }
     let text = input::file(&input::argument(path)?, WRITTEN_BYTES_MAX)?;
-    let entries: Vec<Entry> = serde_json::from_str(&text)
+    let entries: Vec<Entry> = serde_json::from_str(input::json(&text).map_err(|what| format!("the file {what}"))?)
         .map_err(|error| format!("this is not octez-signer's file authorized_keys: {error}"))?;
     match entries.is_empty() {
         true => Err("the file has no key; leave out this option".to_owned()),
@@ -157,10 +158,28 @@ pub(super) fn authorized_keys(path: &str) -> Result<Box<[PublicKey]>, String> {
 /// Parses an item of a list, or `none` for an empty list.
 pub(super) fn item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, String> {
     match tezos::typed::trim(text) {
-        "none" => Ok(None),
-        // octez stores public keys with this prefix.
-        other => parse(other.trim_start_matches("unencrypted:")).map(Some),
+        none if none.eq_ignore_ascii_case("none") => Ok(None),
+        other => copied(other).map(Some),
     }
+}
+
+/// Parses a value, also with what people copy around a key or its hash: a label, a URL or punctuation.
+pub(super) fn copied<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && !is_hidden(c) || c.is_whitespace());
+    let is_key = |word: &&str| ["tz", "edpk", "sppk", "p2pk", "BLpk"].iter().any(|start| word.starts_with(start));
+    let words: BTreeSet<_> = words.filter(|word| word.len() > 8).filter(is_key).collect();
+    let mut values: Vec<T> = words.iter().filter_map(|word| word.parse().ok()).collect();
+    // One with a typing error must not be left out silently.
+    let is_other = |word: &&str| word.parse::<PublicKeyHash>().is_ok() || word.parse::<PublicKey>().is_ok();
+    match (words.iter().copied().find(|word| !is_other(word)), values.pop()) {
+        (None, Some(value)) if values.is_empty() => Ok(value),
+        (None, Some(_)) => Err("this has several keys; give one at a time".to_owned()),
+        (wrong, _) => parse(wrong.unwrap_or(text)),
+    }
+}
+
+pub(super) fn key_hash(text: &str) -> Result<PublicKeyHash, String> {
+    copied(text)
 }
 
 /// Returns the items of a list option, or `None` if it is not given.

@@ -9,8 +9,8 @@ use std::path::Path;
 use clap::Subcommand;
 use node::admin::AddressRequest;
 use node::cluster::MemberSpec;
-use node::config::is_host_and_port;
 use node::exit::{Exit, ExitError};
+use rules::names::{Address, PEERS_PORT};
 
 use super::args::Json;
 use super::status;
@@ -61,8 +61,8 @@ pub(super) enum Command {
     /// Stop looking for a node of the lost cluster, because its disk is destroyed or erased
     Forget {
         /// Its last address
-        #[arg(value_name = "HOST:PORT")]
-        address: String,
+        #[arg(value_name = "HOST:PORT", value_parser = address)]
+        address: Address,
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
@@ -72,8 +72,8 @@ pub(super) enum Command {
         /// The name, address or id of the node
         node: String,
         /// Its new address
-        #[arg(value_name = "HOST:PORT")]
-        address: String,
+        #[arg(value_name = "HOST:PORT", value_parser = address)]
+        address: Address,
     },
 }
 
@@ -113,11 +113,11 @@ fn bootstrap(file: &Path, members: Vec<MemberSpec>, single: bool) -> Result<(), 
     Ok(())
 }
 
-fn set_address(file: &Path, node: &str, address: String) -> Result<(), ExitError> {
-    if !is_host_and_port(&address) {
-        let what = format!("{address:?} is not an address; use HOST:PORT, with brackets around an IPv6 address");
-        return Err(ExitError::new(Exit::Config, what));
-    }
+fn address(text: &str) -> Result<Address, &'static str> {
+    Some(Address::typed(text, PEERS_PORT)?).filter(Address::is_specific).ok_or("this is not the address of a machine")
+}
+
+fn set_address(file: &Path, node: &str, address: Address) -> Result<(), ExitError> {
     with_node(file, async |own| {
         let node = own.status().await?.find(node).map_err(|what| ExitError::new(Exit::Config, what))?;
         let request = AddressRequest { node, address };

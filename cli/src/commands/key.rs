@@ -22,6 +22,7 @@ mod token;
 
 use std::path::Path;
 
+use crate::commands::args::key_hash;
 use clap::Subcommand;
 use node::admin::ReloadResponse;
 use node::run::harden;
@@ -78,6 +79,7 @@ pub(super) enum Command {
     /// Print the proof of possession of a tz4 key
     ProvePossession {
         /// The key, tz4...
+        #[arg(value_parser = key_hash)]
         key: PublicKeyHash,
     },
 }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use node::input;
+use tezos::printed::line;
 use tezos::typed::{is_hidden, trim};
 
 use crate::local::output;
@@ -18,8 +18,8 @@ fn argument(typed: OsString) -> Vec<OsString> {
         return vec![typed];
     };
     if text.contains("#sha256:") && !text.starts_with('-') {
-        // A shell passes on `"$MEMBERS"` as one argument, and people write commas between them.
-        let members = text.split([' ', ',', '\t', '\r', '\n']).map(trim);
+        // A shell passes on `"$MEMBERS"` as one argument, and people write commas or semicolons between them.
+        let members = text.split([' ', ',', ';', '\t', '\r', '\n']).map(|member| trim(member.trim_end_matches('.')));
         return members.filter(|member| !member.is_empty()).map(OsString::from).collect();
     }
     let meant = match text.split_once('=') {
@@ -33,6 +33,6 @@ fn argument(typed: OsString) -> Vec<OsString> {
 pub(super) fn show_hidden(arguments: &[OsString]) {
     let texts = arguments.iter().filter_map(|argument| argument.to_str());
     for text in texts.filter(|text| text.contains(is_hidden)) {
-        output::note(&format!("quorate: no terminal shows a character in {}; type this again", input::visible(text)));
+        output::note(&format!("quorate: no terminal shows a character in {}; type this again", line(text)));
     }
 }

@@ -5,6 +5,7 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
+use crate::commands::args::key_hash;
 use clap::{Subcommand, ValueEnum};
 use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
@@ -31,6 +32,7 @@ pub(super) enum Command {
 #[derive(Debug, clap::Args)]
 pub(super) struct Export {
     /// Keys to export, tz1... to tz4... Default: all
+    #[arg(value_parser = key_hash)]
     keys: Vec<PublicKeyHash>,
     /// `json` for a backup, `octez` for the files of octez-signer
     #[arg(long, value_enum, default_value_t = Format::Json)]

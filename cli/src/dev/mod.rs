@@ -15,10 +15,11 @@ mod token;
 
 use std::env;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::local::output::line as print;
 use cluster::Cluster;
 use config::Plan;
 use node::exit::{Exit, ExitError};
@@ -167,9 +168,4 @@ fn default_dir() -> Result<PathBuf, ExitError> {
     let state = state.filter(|dir| dir.is_absolute()).or(home);
     let state = state.ok_or_else(|| ExitError::failed("HOME is not set; name a directory with `--dir`"))?;
     Ok(state.join("quorate/dev"))
-}
-
-/// Prints a line. It is no error if nobody reads it.
-fn print(text: &str) {
-    writeln!(io::stdout(), "{text}").ok();
 }

@@ -34,6 +34,7 @@ pub struct AdminClient {
 impl AdminClient {
     /// Creates a client. `deadline` is the node's own deadline for a command.
     pub fn new(socket: &Path, deadline: Duration) -> Result<Self, ExitError> {
+        super::user::check_links(socket)?;
         let http = http_client::builder()
             .unix_socket(socket)
             .timeout(deadline.saturating_mul(2))

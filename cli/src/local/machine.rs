@@ -146,6 +146,7 @@ impl Machine {
             return systemctl("enable --now quorate-backup.timer").map(drop);
         }
         let path = self.beside("node.log");
+        user::check_links(&path)?;
         if !path.exists() {
             note("There is no service for this node. After a reboot, run `quorate node`.");
         }
@@ -169,7 +170,9 @@ impl Machine {
         if self.is_service() {
             systemctl("stop quorate")?;
         }
-        let socket = UnixStream::connect(self.config()?.admin_socket()).ok();
+        let path = self.config()?.admin_socket();
+        user::check_links(&path)?;
+        let socket = UnixStream::connect(path).ok();
         if let Some(node) = socket.and_then(|socket| socket_peercred(socket).ok()) {
             kill_process(node.pid, Signal::TERM).map_err(ExitError::io)?;
             // It may stay as a zombie. Its files are closed when its other threads have ended.

@@ -1,7 +1,10 @@
 //! Prints results, and asks questions at a terminal.
+//!
+//! **Invariant:** no terminal code is printed, wherever a text comes from.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
+use tezos::printed::visible;
 use node::exit::{Exit, ExitError};
 use node::input::without_secrets;
 use node::keys::password::{PASSWORD_BYTES_MAX, Password};
@@ -11,19 +14,19 @@ use zeroize::Zeroizing;
 
 /// Prints a result to standard output. A closed pipe is not an error.
 pub(crate) fn line(text: &str) {
-    writeln!(io::stdout(), "{text}").ok();
+    writeln!(io::stdout(), "{}", visible(text)).ok();
 }
 
 /// Prints a note or an error to standard error, so that scripts can read the result alone.
 pub(crate) fn note(text: &str) {
-    writeln!(io::stderr(), "{}", without_secrets(text)).ok();
+    writeln!(io::stderr(), "{}", visible(&without_secrets(text))).ok();
 }
 
 /// Prints a result as JSON.
 pub(crate) fn json(value: &impl Serialize) -> Result<(), ExitError> {
     let text =
         serde_json::to_string(value).map_err(|error| ExitError::failed(format!("cannot print JSON: {error}")))?;
-    line(&text);
+    writeln!(io::stdout(), "{text}").ok();
     Ok(())
 }
 
@@ -56,7 +59,7 @@ pub(crate) fn confirm_despite(warnings: &[String], question: &str, yes: bool) ->
 
 /// Asks a question, and returns the typed line.
 pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
-    write!(io::stderr(), "{question}").ok();
+    write!(io::stderr(), "{}", visible(question)).ok();
     let mut answer = String::new();
     let bytes = io::stdin()
         .read_line(&mut answer)

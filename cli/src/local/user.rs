@@ -12,6 +12,7 @@ use node::exit::{Exit, ExitError};
 use raft_store::disk;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+use tezos::printed::shell;
 
 /// The data directory of the package. It belongs to the user of the service.
 pub(crate) const PACKAGE_DIR: &str = "/var/lib/quorate";
@@ -31,17 +32,21 @@ pub(crate) fn become_owner(config: &Config) -> Result<(), ExitError> {
 pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
     let user = geteuid();
     if user.is_root() {
+        check_links(dir)?;
         // In a container, root can run a node in the directory of another user.
-        let owner = metadata(&dir.join("identity")).and_then(|node| match node {
-            Some(node) => Ok(Some(node)),
-            None => metadata(dir),
-        });
+        let owner = match fs::symlink_metadata(dir.join("identity")) {
+            Ok(node) if node.is_file() && node.nlink() == 1 => Ok(Some(node)),
+            Ok(_) | Err(_) => metadata(dir),
+        };
         let owner = owner.map_err(|error| ExitError::io(disk::at(dir, error)))?;
         return match owner {
             Some(owner) if owner.uid() != 0 => {
                 switch_to(&owner).map_err(|error| ExitError::io(format!("cannot become user {}: {error}", owner.uid())))
             }
-            Some(_) | None => Ok(()),
+            Some(_) | None => {
+                let mut paths = fs::read_dir(dir).into_iter().flatten().flatten();
+                paths.try_for_each(|it| check_links(&it.path()))
+            }
         };
     }
     match metadata(&dir.join("identity")) {
@@ -51,11 +56,36 @@ pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
     }
 }
 
+/// Checks that no link on a path leads root from another user's directory to a file that is not that user's.
+pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
+    for part in path.ancestors().filter(|_| geteuid().is_root()) {
+        let (Ok(link), Ok(to)) = (fs::symlink_metadata(part), fs::read_link(part)) else { continue };
+        let target = fs::metadata(part);
+        if link.uid() != 0 && !target.as_ref().is_ok_and(|target| target.uid() == link.uid()) {
+            return Err(ExitError::new(
+                Exit::Config,
+                format!(
+                    "{} is a link of user {} to a file that is not that user's, so root does not follow it; if you have made \
+                 it, run `chown -h root {0}`",
+                    shell(part),
+                    link.uid()
+                ),
+            ));
+        }
+        // A loop has no target.
+        if target.is_ok() {
+            check_links(&part.with_file_name(to))?;
+        }
+    }
+    Ok(())
+}
+
 /// Gives an empty or missing directory to the user of the service, if root creates the node for that.
 pub(crate) fn give_to_service(dir: &Path) -> Result<(), ExitError> {
     let Ok(Some(service)) = metadata(Path::new(PACKAGE_DIR)) else {
         return Ok(());
     };
+    check_links(dir)?;
     let is_empty = || fs::read_dir(dir).is_ok_and(|mut names| names.all(is_lost_and_found));
     let give = || {
         // Others must be able to reach the directory.
@@ -88,14 +118,13 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
 
 /// Returns the error for a command that only root can run.
 pub(crate) fn needs_root() -> ExitError {
-    let words: Vec<_> = std::env::args_os().skip(1).collect();
-    let words = words.join(" ".as_ref());
-    ExitError::new(Exit::Config, format!("this needs root. Run: sudo quorate {}", words.display()))
+    let words: Vec<_> = std::env::args_os().skip(1).map(shell).collect();
+    ExitError::new(Exit::Config, format!("this needs root. Run: sudo quorate {}", words.join(" ")))
 }
 
 fn other_user(dir: &Path) -> ExitError {
     let is_own = fs::metadata(dir).is_ok_and(|found| found.uid() == geteuid().as_raw());
-    let dir = dir.display();
+    let dir = shell(dir);
     let what = match is_own {
         true => format!("the files in {dir} belong to another user; run `sudo chown -R --reference={dir} {dir}`"),
         false => format!("the node in {dir} belongs to another user; run this command with `sudo`"),

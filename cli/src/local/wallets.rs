@@ -33,7 +33,7 @@ impl Wallet {
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<Zeroizing<String>> {
-        let path = Some(self.0.join(name)).filter(|path| path.is_file())?;
+        let path = Some(self.0.join(name)).filter(|path| path.is_file() && super::user::check_links(path).is_ok())?;
         input::file(&path, WRITTEN_BYTES_MAX).ok()
     }
 

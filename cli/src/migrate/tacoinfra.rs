@@ -8,6 +8,7 @@
 //! the input.
 
 use serde_json::{Map, Value};
+use tezos::printed::shell;
 use tezos::{PublicKey, PublicKeyHash};
 
 use super::{ForeignWatermark, SourceSigner, not_understood};
@@ -69,8 +70,8 @@ fn may_have(config: &Map<String, Value>, key: PublicKeyHash) -> bool {
 }
 
 fn export(config: &Map<String, Value>) -> String {
-    let word = |name: &str| config.get(name).and_then(Value::as_str);
+    let word = |name: &str| config.get(name).and_then(Value::as_str).map(shell);
     let region = word("aws_region").map_or_else(String::new, |region| format!(" --region {region}"));
-    let table = word("ddb_table").unwrap_or("TABLE");
+    let table = word("ddb_table").unwrap_or_else(|| "TABLE".to_owned());
     format!("aws dynamodb scan --table-name {table}{region} --consistent-read --output json > watermarks.json")
 }

@@ -10,16 +10,16 @@ use raft_store::data_dir::DataDir;
 use raft_store::replica::system_clock;
 use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::{Fingerprint, Member};
+use rules::names::{Address, NodeName, Version};
 use rules::state::NodeStatus;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::Admin;
-use crate::config::{is_host_and_port, node_name};
 use crate::facts::{load, store};
 use crate::keys::delivery::tokens;
 use crate::peers::guests::Host;
-use crate::peers::invitation::{Code, Guest, Invitation, Visit, Welcome, firewall};
+use crate::peers::invitation::{Code, Guest, Invitation, Refusal, Visit, Welcome};
 use crate::peers::tls_transport::key_at;
 
 /// The file with the invitation, and the key of its node. A later node in this directory does not inherit it.
@@ -33,7 +33,7 @@ const NAMES_MAX: usize = 64;
 pub(super) struct Open {
     invitation: Option<Invitation>,
     /// The names that machines got, by address. Two may join at the same time.
-    names: BTreeMap<String, String>,
+    names: BTreeMap<Address, NodeName>,
 }
 
 impl Open {
@@ -44,7 +44,7 @@ impl Open {
     }
 
     /// Returns whether no guest at another address has this name.
-    fn is_free(&self, name: &str, address: &str) -> bool {
+    fn is_free(&self, name: &NodeName, address: &Address) -> bool {
         let guests =
             self.invitation.iter().flat_map(|open| &open.guests).map(|guest| (&guest.member.address, &guest.name));
         let mut all = guests.chain(&self.names);
@@ -86,8 +86,8 @@ impl Admin {
     fn welcome(
         &self,
         code: &Code,
-        address: String,
-        wish: Option<String>,
+        address: Address,
+        wish: Option<NodeName>,
         fingerprint: Option<Fingerprint>,
     ) -> Result<Welcome, String> {
         let status = self.observer.facts();
@@ -103,13 +103,9 @@ impl Admin {
                 node.name
             ));
         }
-        let numbered = (last_id.unwrap_or(1)..).skip(1).map(|id| format!("n{id}"));
-        let mut names = wish
-            .iter()
-            .flat_map(|wish| node_name(wish))
-            .chain(numbered)
-            .filter(|name| staying.iter().all(|node| node.name != *name));
-        let name = names.find(|name| open.is_free(name, &address)).unwrap_or_default();
+        let numbered = (last_id.unwrap_or(1)..).skip(1).filter_map(|id| format!("n{id}").parse().ok());
+        let mut names = wish.into_iter().chain(numbered).filter(|name| staying.iter().all(|node| node.name != **name));
+        let name = names.find(|name| open.is_free(name, &address)).ok_or("no name is free")?;
 
         let mut with_guest = invitation.clone();
         let member = Member { address: address.clone(), fingerprint: fingerprint.unwrap_or_default() };
@@ -125,18 +121,18 @@ impl Admin {
         let octez_node = self.config.octez_node.as_ref();
         let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
         Ok(Welcome {
-            host: status.own_name().to_owned(),
+            host: status.own_name().parse()?,
             name,
-            version: status.version.clone(),
+            version: Version::own(),
             now_s: system_clock()().as_secs(),
             members: members.collect(),
             missing: invitation.missing(),
             is_confirmed: invitation.confirmed.is_some(),
             guests: invitation.guests,
-            octez_node: octez_node.filter(|_| !is_secret).map(|node| node.setting()),
+            octez_node: octez_node.filter(|_| !is_secret).cloned(),
             has_secret_octez_node: is_secret,
             times: self.config.times.changed(),
-            heartbeat_url: self.config.heartbeat_url.as_ref().map(|url| url.secret().to_string()),
+            heartbeat_url: self.config.heartbeat_url.clone(),
             settings: self.config.common_settings(),
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
@@ -172,24 +168,21 @@ impl Host for Admin {
         self.invitation().filter(|invitation| !invitation.is_used()).map(|invitation| invitation.code)
     }
 
-    fn answer(self: Arc<Self>, code: Code, visit: Visit) -> BoxFuture<'static, Result<Welcome, String>> {
+    fn answer(self: Arc<Self>, code: Code, visit: Visit) -> BoxFuture<'static, Result<Welcome, Refusal>> {
         Box::pin(async move {
             let (address, name, fingerprint) = match visit {
                 Visit::Ask { address, name } => (address, name, None),
                 Visit::Arrive(Guest { name, member }) => (member.address, Some(name), Some(member.fingerprint)),
             };
-            if !is_host_and_port(&address) {
-                return Err("the address of this machine is not HOST:PORT".to_owned());
-            }
-            let reached = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await? };
-            reached.await.map_err(|error| {
-                firewall("the other nodes", &self.config.peers_address, &address, &error.to_string())
-            })?;
+            let reached = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&*address)).await? };
+            reached.await.map_err(|error| Refusal::Unreachable { unreachable: error.to_string() })?;
             // The operator confirms an address, so the key must really be there.
             if fingerprint.is_some() && key_at(&address).await != fingerprint {
-                return Err(format!("another node answers at {address}; correct peers.address in node.toml"));
+                return Err(Refusal::Text(format!(
+                    "another node answers at {address}; correct peers.address in node.toml"
+                )));
             }
-            self.welcome(&code, address, name, fingerprint)
+            self.welcome(&code, address, name, fingerprint).map_err(Refusal::Text)
         })
     }
 }

@@ -127,7 +127,7 @@ async fn set_address(
         return Err(ApiError::new(StatusCode::CONFLICT, text));
     }
     let records = admin.cluster.data_dir().peer_records();
-    records.set_address(node, address);
+    records.set_address(node, &address);
     Ok(Json(()))
 }
 

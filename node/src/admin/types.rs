@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use rules::names::Address;
 use rules::state::{EnrolledKey, HighWatermark, Policy, WatermarkState};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
@@ -16,7 +17,7 @@ pub struct AddressRequest {
     /// The node.
     pub node: u64,
     /// `host:port` of its peer port.
-    pub address: String,
+    pub address: Address,
 }
 
 /// The cluster that this node belongs to now.

@@ -3,25 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::num::NonZeroU16;
 use std::str::FromStr;
 
 use raft_store::identity::ClusterBinding;
 use ring::digest::{SHA256, digest};
 use rules::SIZES;
 use rules::member::{Fingerprint, Member};
+use rules::names::Address;
 use serde::{Deserialize, Serialize};
 use tezos::typed::trim;
 
-use crate::config::is_host_and_port;
 use crate::exit::{Exit, ExitError};
 
 /// A member, as `quorate init` prints it: `host:port#sha256:<64 hexadecimal digits>`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct MemberSpec {
-    host: String,
-    port: NonZeroU16,
+    address: Address,
     fingerprint: Fingerprint,
 }
 
@@ -81,11 +79,11 @@ impl FromStr for MemberSpec {
         let found = || text.to_owned();
         let parse = || {
             let (address, fingerprint) = trim(text).split_once('#')?;
-            is_host_and_port(address).then_some(())?;
-            let (host, port) = address.rsplit_once(':')?;
-            Some((host.to_owned(), port.parse().ok()?, fingerprint))
+            // `010` and `10` must make the same cluster.
+            let address = address.parse().ok().filter(Address::is_specific)?;
+            Some((format!("{}:{}", address.host(), address.port()).parse().ok()?, fingerprint))
         };
-        let (host, port, digits) = parse().ok_or_else(|| BootstrapError::NotAMember { found: found() })?;
+        let (address, digits) = parse().ok_or_else(|| BootstrapError::NotAMember { found: found() })?;
         let fingerprint = digits.parse().map_err(|_wrong| {
             let digits = digits.trim_start_matches("sha256:");
             match digits.len() < 64 && digits.chars().all(|digit| digit.is_ascii_hexdigit()) {
@@ -93,7 +91,7 @@ impl FromStr for MemberSpec {
                 false => BootstrapError::NotAMember { found: found() },
             }
         })?;
-        Ok(Self { host, port, fingerprint })
+        Ok(Self { address, fingerprint })
     }
 }
 
@@ -113,24 +111,19 @@ impl From<MemberSpec> for String {
 
 impl fmt::Display for MemberSpec {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}:{}#{}", self.host, self.port, self.fingerprint)
+        write!(out, "{}#{}", self.address, self.fingerprint)
     }
 }
 
 impl MemberSpec {
     /// Returns the key to sort by. IP addresses are sorted by number, not as text.
-    fn sort_key(&self) -> (Option<IpAddr>, &str, NonZeroU16, Fingerprint) {
-        let bare = self.host.trim_start_matches('[').trim_end_matches(']');
-        (bare.parse().ok(), &self.host, self.port, self.fingerprint)
-    }
-
-    fn address(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+    fn sort_key(&self) -> (Option<IpAddr>, &str, u16, Fingerprint) {
+        (self.address.ip(), self.address.host(), self.address.port(), self.fingerprint)
     }
 
     /// Returns the address and key of this member.
     pub fn member(&self) -> Member {
-        Member { address: self.address(), fingerprint: self.fingerprint }
+        Member { address: self.address.clone(), fingerprint: self.fingerprint }
     }
 }
 
@@ -146,7 +139,7 @@ pub fn binding(specs: &[MemberSpec], own: Fingerprint) -> Result<ClusterBinding,
     let mut sorted: Vec<_> = specs.iter().collect();
     sorted.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     let mut seen = BTreeSet::new();
-    for what in sorted.iter().flat_map(|spec| [spec.address(), spec.fingerprint.to_string()]) {
+    for what in sorted.iter().flat_map(|spec| [spec.address.to_string(), spec.fingerprint.to_string()]) {
         if !seen.insert(what.clone()) {
             return Err(BootstrapError::Twice { what });
         }
@@ -179,7 +172,7 @@ mod tests {
         members.reverse();
         let second = binding(&members, Fingerprint([1; 32])).unwrap();
         assert_eq!((first.cluster_id, &first.members), (second.cluster_id, &second.members));
-        assert_eq!(first.members[&first.me].address, "10.0.0.9:7101");
+        assert_eq!(&*first.members[&first.me].address, "10.0.0.9:7101");
         assert_eq!((first.me, second.me), (2, 3), "names first, then addresses by number");
         assert_eq!(second.members.len(), 3);
         members[0] = member("n1", 7, 4);

@@ -97,7 +97,7 @@ impl Inner {
                     return;
                 }
                 Err(error) => {
-                    tracing::debug!(peer = id, address = member.address, "no hello: {error}");
+                    tracing::debug!(peer = id, address = %member.address, "no hello: {error}");
                     first_error.get_or_insert(error);
                 }
             }

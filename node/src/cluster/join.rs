@@ -33,7 +33,7 @@ pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
                 },
                 Err(error) if logged.get(&number) == Some(&error) => {}
                 Err(error) => {
-                    tracing::info!(member = member.address, "cannot join yet: {error}");
+                    tracing::info!(member = %member.address, "cannot join yet: {error}");
                     logged.insert(number, error);
                 }
             }

@@ -17,6 +17,7 @@ use raft_store::state_machine::{Raft, StateReader};
 use rules::command::FORMAT;
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
+use rules::names::Version;
 use rules::state::{NodeStatus, State};
 use tokio::time::Instant;
 
@@ -148,7 +149,7 @@ impl Inner {
             unreachable: self.peers.unreachable(),
             address: self.address.clone(),
             peer_addresses: self.peers.addresses(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: Version::own(),
             clock: (self.clock)(),
             more,
         };

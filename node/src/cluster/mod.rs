@@ -35,6 +35,7 @@ use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use raft_store::replica::{Clock, Replica};
+use rules::names::Address;
 use rules::state::State;
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
@@ -79,7 +80,7 @@ pub struct Setup {
     /// Receives audit events.
     pub audit: Option<Arc<dyn AuditSink>>,
     /// `host:port` of its peer port, for other nodes.
-    pub address: String,
+    pub address: Address,
 }
 
 /// This node's part in its cluster. Cheap to clone.
@@ -92,7 +93,7 @@ struct Inner {
     snapshots: Snapshots,
     clock: Clock,
     audit: Option<Arc<dyn AuditSink>>,
-    address: String,
+    address: Address,
     pins: PinSet,
     peers: PeerTable,
     candidate_filter: CandidateFilter,

@@ -11,6 +11,7 @@ use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
+use tezos::printed::line;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::member::RaftNode;
@@ -100,7 +101,8 @@ impl Cluster {
         key: PublicKeyHash,
         step: Delivery,
     ) -> Result<Result<Receipt, String>, CallError> {
-        self.call(to, ForwardedAction::Receive(key, step), REMAINING_MAX).await
+        let receipt: Result<_, String> = self.call(to, ForwardedAction::Receive(key, step), REMAINING_MAX).await?;
+        Ok(receipt.map_err(|why| line(&why)))
     }
 
     /// Forwards a request for a signature to node `to`.
@@ -111,7 +113,7 @@ impl Cluster {
     /// Asks node `to` for its parts of a signature.
     pub async fn parts(&self, to: u64, request: PartRequest, remaining: Duration) -> Result<Parts, String> {
         let parts = self.call(to, ForwardedAction::Parts(request), remaining);
-        parts.await.unwrap_or_else(|error| Err(error.to_string()))
+        parts.await.unwrap_or_else(|error| Err(error.to_string())).map_err(|why: String| line(&why))
     }
 
     /// Asks node `to` for its shares.

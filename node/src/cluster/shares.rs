@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
+use tezos::printed::read_some_line;
 use tokio::task::spawn_blocking;
 
 use super::{Capabilities, Cluster, View};
@@ -24,6 +25,7 @@ pub struct NodeShares {
     /// The keys whose old shares it has just deleted.
     pub deleted: BTreeSet<PublicKeyHash>,
     /// Why it could not delete them.
+    #[serde(deserialize_with = "read_some_line")]
     pub error: Option<String>,
 }
 

@@ -2,30 +2,11 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 
+use rules::names::Address;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use super::checker::Checker;
-
-/// Returns whether a text is `host:port`, and other machines may find that host. An IPv6 address needs
-/// brackets.
-pub fn is_host_and_port(address: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    address.rsplit_once(':').is_some_and(|(host, port)| {
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let is_host = match bare {
-            Some(ip) => ip.parse::<Ipv6Addr>().is_ok(),
-            None => !host.is_empty() && host.chars().all(plain),
-        };
-        is_host && port.parse::<u16>().is_ok_and(|port| port > 0) && !is_unspecified(address)
-    })
-}
-
-/// Returns whether an address is `0.0.0.0` or `[::]`, which every machine takes for itself.
-fn is_unspecified(address: &str) -> bool {
-    let address = address.parse::<SocketAddr>();
-    address.is_ok_and(|address| address.ip().to_canonical().is_unspecified())
-}
 
 /// Returns an IPv6 address with the brackets that it lacks, and with a port.
 pub(super) fn with_brackets(address: &str, port: &str) -> Option<String> {
@@ -41,21 +22,19 @@ pub(super) fn with_brackets(address: &str, port: &str) -> Option<String> {
 }
 
 /// Returns the address that other nodes connect to. Default: `listen`, if that has a host and a port.
-pub(super) fn peers_address(address: Option<String>, listen: SocketAddr, checker: &mut Checker<'_>) -> String {
+pub(super) fn peers_address(address: Option<String>, listen: SocketAddr, checker: &mut Checker<'_>) -> Address {
     let is_set = address.is_some();
     let address = address.unwrap_or_else(|| listen.to_string());
-    if is_host_and_port(&address) {
-        return address;
-    }
-    let wrong = match is_set {
-        false => format!("is missing, and peers.listen ({listen}) has no host or port"),
-        true if is_unspecified(&address) => format!("{address:?} is not the address of a machine"),
-        true => format!("{address:?} is not host:port"),
+    let wrong = match address.parse::<Address>() {
+        Ok(address) if address.is_specific() => return address,
+        _ if !is_set => format!("is missing, and peers.listen ({listen}) has no host or port"),
+        Ok(_) => format!("{address:?} is not the address of a machine"),
+        Err(_) => format!("{address:?} is not host:port"),
     };
     let right = with_brackets(&address, "7101").unwrap_or_else(|| "HOST:7101".to_owned());
     let text = format!("{wrong}; write address = \"{right}\", under which other nodes can reach this one");
     checker.error("peers.address", text);
-    address
+    Address::default()
 }
 
 /// Reads an address to listen on, for a setting that may be optional.
@@ -91,6 +70,6 @@ mod tests {
             assert!(found.contains(expected), "{text}: {found}");
         }
         let config = Config::parse(&peers("[fd00::2]:7101"), Path::new("node.toml")).unwrap();
-        assert_eq!(config.peers_address, "[fd00::2]:7101");
+        assert_eq!(&*config.peers_address, "[fd00::2]:7101");
     }
 }

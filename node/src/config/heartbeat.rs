@@ -3,11 +3,11 @@
 use std::fmt;
 
 use reqwest::Url;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The URL that the leader requests while all is well. Its path is a secret, so texts show only its host.
-#[derive(Clone, Deserialize, Eq, PartialEq)]
-#[serde(try_from = "String")]
+#[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct HeartbeatUrl(Url);
 
 impl HeartbeatUrl {
@@ -22,11 +22,19 @@ impl TryFrom<String> for HeartbeatUrl {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let text = tezos::typed::trim(&text);
-        // A space in the middle is from a copied command, such as `curl URL`, and dots are from the example.
-        let url = Url::parse(text).ok().filter(|url| {
-            matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace) && !text.ends_with("...")
-        });
-        url.map(Self).ok_or("this is not one URL with http:// or https://; copy the ping or push URL of your service")
+        if text.ends_with("...") || text.contains(['…', '<', '>', '{', '}']) || text.contains("/$") {
+            return Err("this URL has a placeholder; copy the whole ping or push URL of your service");
+        }
+        // A space in the middle is from a copied command, such as `curl URL`.
+        let is_one = |url: &Url| matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace);
+        let url = Url::parse(text).ok().filter(is_one).map(Self);
+        url.ok_or("this is not one URL with http:// or https://; copy the ping or push URL of your service")
+    }
+}
+
+impl From<HeartbeatUrl> for String {
+    fn from(url: HeartbeatUrl) -> Self {
+        url.0.into()
     }
 }
 

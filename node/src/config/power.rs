@@ -3,11 +3,12 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use rules::names::Address;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, Error as _, IntoDeserializer as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::address::{is_host_and_port, with_brackets};
+use super::address::with_brackets;
 
 /// The setting `power`.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -88,7 +89,7 @@ impl<'de> Deserialize<'de> for Ups {
                     false => format!("{host}:{PORT}"),
                 };
                 let name = name.to_owned();
-                match is_host_and_port(&address) {
+                match address.parse().is_ok_and(|address: Address| address.is_specific()) {
                     true => Ok(Self { name, address }),
                     false => {
                         let right = with_brackets(host, &PORT.to_string()).unwrap_or_else(|| "HOST:PORT".to_owned());

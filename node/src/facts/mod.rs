@@ -15,6 +15,7 @@ use raft_store::identity::ClusterState;
 use raft_store::replica::system_clock;
 use raft_store::state_machine::run_blocking;
 use rules::member::Member;
+use rules::names::{Address, Version};
 use rules::state::NodeStatus;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -130,7 +131,9 @@ impl Observer {
         };
         NodeReport {
             id,
-            name: self.name_of(&facts.note, id, member.fingerprint),
+            name: self
+                .name_of(&facts.note, member.fingerprint)
+                .map_or_else(|| format!("n{id}"), |name| name.to_string()),
             address: match hello {
                 Some(hello) => hello.address.clone(),
                 None if own => self.config.peers_address.clone(),
@@ -145,7 +148,7 @@ impl Observer {
             // Before the first membership, every member is joining.
             status: view.nodes.get(&id).map_or(NodeStatus::Joining, |node| node.status),
             votes: view.voters.contains(&id),
-            version: if own { Some(env!("CARGO_PKG_VERSION").to_owned()) } else { hello.map(|it| it.version.clone()) },
+            version: if own { Some(Version::own()) } else { hello.map(|it| it.version.clone()) },
             applied: if own { view.applied } else { hello.and_then(|hello| hello.applied) },
             boot: if own { Some(self.cluster.data_dir().boot().counter) } else { hello.map(|it| it.boot.counter) },
             hello_ms: peer.and_then(PeerState::age).map(milliseconds),
@@ -176,7 +179,7 @@ impl Observer {
     }
 
     /// Returns the addresses of the members that a new cluster waits for.
-    fn bootstrap_on(&self, view: &View) -> Vec<String> {
+    fn bootstrap_on(&self, view: &View) -> Vec<Address> {
         let ClusterState::Bound(binding) = self.cluster.data_dir().cluster() else {
             return Vec::new();
         };
@@ -198,7 +201,7 @@ fn microseconds(time: Duration) -> Option<u64> {
 
 /// Reads a file that decides nothing about signatures. The node works without it.
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    let read = serde_json::from_slice(&std::fs::read(path).ok()?);
+    let read = crate::input::foreign(&std::fs::read(path).ok()?);
     read.inspect_err(|_| tracing::warn!(file = %path.display(), "ignoring a damaged file")).ok()
 }
 

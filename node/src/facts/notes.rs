@@ -7,12 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use rules::member::Fingerprint;
+use rules::names::NodeName;
 use status::{Fault, Note};
 use tokio::time::Instant;
 
 use super::{Observer, load, microseconds, milliseconds, store};
 use crate::cluster::View;
-use crate::config::node_name;
+use crate::input::foreign;
 
 /// The tag of a [`Note`] in a hello.
 const TAG: u8 = 0;
@@ -35,7 +36,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 /// What this node has noted.
 #[derive(Debug)]
 pub(crate) struct Notes {
-    names: BTreeMap<Fingerprint, String>,
+    names: BTreeMap<Fingerprint, NodeName>,
     checks: BTreeMap<IpAddr, (u32, Instant)>,
     /// When Prometheus has last read the metrics.
     pub(crate) scraped_at: Option<Instant>,
@@ -82,10 +83,11 @@ impl Observer {
 
     pub(super) fn note_of(&self, view: &View, id: u64) -> Option<Note> {
         if view.me == Some(id) {
-            return Some(self.own_note(view));
+            // As the others get it, so that all nodes show the same.
+            return foreign(&serde_json::to_vec(&self.own_note(view)).ok()?).ok();
         }
         let peer = view.peers.get(&id)?;
-        let mut note: Note = serde_json::from_slice(peer.hello.as_ref()?.more.get(&TAG)?).ok()?;
+        let mut note: Note = foreign(peer.hello.as_ref()?.more.get(&TAG)?).ok()?;
         for unsigned in &mut note.unsigned {
             unsigned.last.age_s = unsigned.last.age_s.saturating_add(peer.age()?.as_secs());
         }
@@ -93,12 +95,11 @@ impl Observer {
     }
 
     /// Returns the name of a node. Until its first hello, that is the stored one.
-    pub(super) fn name_of(&self, note: &Note, id: u64, key: Fingerprint) -> String {
-        let name = match *note == Note::default() {
+    pub(super) fn name_of(&self, note: &Note, key: Fingerprint) -> Option<NodeName> {
+        match *note == Note::default() {
             true => self.notes.lock().names.get(&key).cloned(),
-            false => note.name.as_deref().and_then(|name| node_name(name).ok()),
-        };
-        name.unwrap_or_else(|| format!("n{id}"))
+            false => note.name.clone(),
+        }
     }
 
     /// Puts this node's note into its hellos, and stores the names in those of the others.
@@ -108,8 +109,7 @@ impl Observer {
         self.faults.set("address", is_gone.then_some(Fault::AddressGone));
         self.cluster.add_to_hellos(TAG, serde_json::to_vec(&self.own_note(view)).unwrap_or_default());
         let names = view.members.iter().filter_map(|(id, member)| {
-            let name = self.name_of(&self.note_of(view, *id).unwrap_or_default(), *id, member.fingerprint);
-            (name != format!("n{id}")).then_some((member.fingerprint, name))
+            Some((member.fingerprint, self.name_of(&self.note_of(view, *id).unwrap_or_default(), member.fingerprint)?))
         });
         let names: BTreeMap<_, _> = names.collect();
         if !view.members.is_empty() && std::mem::replace(&mut self.notes.lock().names, names.clone()) != names {

@@ -31,7 +31,7 @@ impl Observer {
     fn report_of(&self, view: &View, id: u64) -> Option<Report> {
         if view.me != Some(id) {
             let hello = view.peers.get(&id)?.trusted_hello()?;
-            return serde_json::from_slice(hello.more.get(&TAG)?).ok();
+            return crate::input::foreign(hello.more.get(&TAG)?).ok();
         }
         let blind = match self.config.octez_node {
             Some(_) => self.witness.blind(),

@@ -18,6 +18,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 use status::Fault;
+use tezos::printed::shell;
 use tokio::signal::unix::Signal;
 use tokio::task::spawn_blocking;
 use tokio::time::interval;
@@ -143,7 +144,7 @@ fn read(files: &TlsFiles) -> Result<CertifiedKey, ExitError> {
     }
     let text = pem(key)?;
     if text.contains("ENCRYPTED") {
-        let key = key.display();
+        let key = shell(key);
         return Err(invalid(format!(
             "the key {key} is encrypted, and a node cannot ask for its password; write a copy without a \
              password with `openssl pkey -in {key} -out FILE`, and use that"

@@ -12,15 +12,6 @@ pub fn with_advice(error: &io::Error) -> String {
     }
 }
 
-/// Returns a text with the code of each character that no editor shows, to print it.
-pub fn visible(text: &str) -> String {
-    let show = |c: char| match is_hidden(c) && c != '\n' {
-        true => c.escape_unicode().to_string(),
-        false => c.to_string(),
-    };
-    text.chars().map(show).collect()
-}
-
 /// Names a quote or space in the line of an error that only looks like the right one.
 pub fn odd_character(text: &str, error: &toml::de::Error) -> Option<String> {
     let before = text.get(..error.span()?.start)?;

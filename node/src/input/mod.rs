@@ -10,10 +10,13 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tezos::printed::line;
 use tezos::typed::trim;
 use zeroize::Zeroizing;
 
-pub use errors::{check_not_secret, odd_character, starts_secret_key, visible, with_advice, without_secrets};
+pub use errors::{check_not_secret, odd_character, starts_secret_key, with_advice, without_secrets};
 
 /// The maximum size of a configuration file, a certificate and other files that people write.
 pub const WRITTEN_BYTES_MAX: usize = 1024 * 1024;
@@ -117,6 +120,19 @@ pub fn json(text: &str) -> Result<&str, String> {
         }
         Some(_) => Err("is not JSON; export it as JSON".to_owned()),
     }
+}
+
+/// Reads JSON from another machine. Each text in it becomes one visible line.
+pub fn foreign<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    fn clean(value: Value) -> Value {
+        match value {
+            Value::String(text) => line(&text).into(),
+            Value::Array(items) => items.into_iter().map(clean).collect(),
+            Value::Object(fields) => fields.into_iter().map(|(name, value)| (line(&name), clean(value))).collect(),
+            Value::Null | Value::Bool(_) | Value::Number(_) => value,
+        }
+    }
+    serde_json::from_value(clean(serde_json::from_slice(json)?))
 }
 
 /// Returns a typed path without what surrounds it, with the home directory in place of `~`.

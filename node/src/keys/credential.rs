@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
+use tezos::printed::shell;
 use zeroize::Zeroizing;
 
 use crate::config::{KeystoreConfig, PasswordSource};
@@ -58,8 +59,8 @@ fn read(name: &str) -> Content {
     content.map_err(|error| {
         format!(
             "cannot read the credential {name} from {}: {error}; run this command as root. If the credential is in another \
-             file, run it with `systemd-run -Ptd -p LoadCredentialEncrypted={name}:FILE --uid=quorate`",
-            path.display()
+             file, run it with `systemd-run -Ptd -p LoadCredentialEncrypted={}:FILE --uid=quorate`",
+            path.display(), shell(name)
         )
     })
 }

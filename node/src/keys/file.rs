@@ -13,6 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raft_store::disk;
 use raft_store::replica::{Grant, Permit, Released, Signed};
+use tezos::printed::shell;
 use tezos::typed::trim;
 use tezos::{Curve, DecryptError, EncryptedSecretKey, PublicKey, SecretKey};
 use tokio::task::spawn_blocking;
@@ -157,7 +158,7 @@ pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
     let text = input::text(&bytes).map_err(|what| damaged(path, &format!("it {what}")))?;
     let line = trim(&text);
     if line.starts_with("unencrypted:") {
-        let path = path.display();
+        let path = shell(path);
         let what =
             format!("{path} has an unencrypted secret key; run `quorate key import < {path}` and destroy the file");
         return Err(ExitError::new(Exit::Config, what));

@@ -42,6 +42,7 @@ use std::sync::mpsc::Receiver;
 use futures_util::future::BoxFuture;
 use raft_store::replica::{Grant, Permit, Released, Signed};
 use serde::{Deserialize, Serialize};
+use tezos::printed::read_some_line;
 use tezos::{PublicKey, PublicKeyHash};
 
 pub use error::SignError;
@@ -107,6 +108,7 @@ pub struct KeyStatus {
     /// secret key now.
     pub deterministic: Option<bool>,
     /// Why the node cannot sign with the key as it is enrolled.
+    #[serde(deserialize_with = "read_some_line")]
     pub error: Option<String>,
 }
 

@@ -8,6 +8,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
+use tezos::printed::shell;
 use tezos::typed::{is_hidden, trim};
 use tezos::{DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
@@ -182,7 +183,7 @@ pub(super) fn check_access(path: &Path, mode: u32, forbidden: u32) -> Result<(),
     if mode & forbidden == 0 {
         return Ok(());
     }
-    let (path, mode) = (path.display(), mode & 0o7777);
+    let (path, mode) = (shell(path), mode & 0o7777);
     let what = format!("other users can access {path} (mode {mode:04o}); run `chmod go-rwx {path}`");
     Err(ExitError::new(Exit::Config, what))
 }

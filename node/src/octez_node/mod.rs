@@ -4,7 +4,6 @@ pub mod baker;
 pub(crate) mod delegate;
 pub mod mempool;
 
-use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -13,6 +12,7 @@ use chrono::{DateTime, Utc};
 use client::Endpoint;
 use http_body_util::{BodyExt as _, Limited};
 use reqwest::header::LOCATION;
+use rules::names::Address;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tezos::typed::trim;
@@ -27,6 +27,9 @@ use crate::http_client::{self, describe};
 /// cache between may be hours old.
 const AGE_MAX: Duration = Duration::from_secs(90);
 
+/// The usual port for RPCs.
+const PORT: u16 = 8732;
+
 /// The time limit for a request. An octez-node is slow while it validates a block.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -34,7 +37,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// The RPC address of an octez-node, and the chain that it must be on.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "String")]
 pub struct OctezNode {
     chain: ChainId,
     node: Endpoint,
@@ -63,7 +67,7 @@ pub struct OctezError {
 
 impl OctezError {
     fn new(what: String, next: impl Into<String>) -> Self {
-        Self { what, status: None, next: next.into(), by_hand: None }
+        Self { what: tezos::printed::line(&what), status: None, next: next.into(), by_hand: None }
     }
 
     /// Returns the error for a command that takes a level with this option.
@@ -108,14 +112,29 @@ impl FromStr for OctezNode {
             Some(_) | None => (ChainId::MAINNET, text),
         };
         let node = match node.contains("://") {
-            true => node.parse(),
-            false => format!("http://{node}").parse(),
+            true => node.parse().ok(),
+            false => format!("http://{node}").parse().ok(),
         };
+        let node = node.map(|node| Self { chain, node, http: Arc::default() });
         // The text may have a password, so it is not repeated.
-        let node =
-            node.map_err(|_text| "this is not the address of an octez-node; write one such as http://127.0.0.1:8732")?;
-        let http = Arc::default();
-        Ok(Self { chain, node, http })
+        let node = node.filter(|node| Address::typed(&node.name(), PORT).is_ok());
+        node.ok_or_else(|| {
+            "this is not the address of an octez-node; write one such as http://127.0.0.1:8732".to_owned()
+        })
+    }
+}
+
+impl TryFrom<String> for OctezNode {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl serde::Serialize for OctezNode {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&self.setting())
     }
 }
 
@@ -159,25 +178,41 @@ impl OctezNode {
         Ok((head.level, age.unwrap_or_default()))
     }
 
-    /// Reads an address, which may lack its port, and asks the node for its chain.
+    /// Reads an address as people type it, and asks the node for its chain.
     pub async fn find(text: &str) -> Result<Self, ExitError> {
-        let full = match text.parse::<IpAddr>() {
-            Ok(address) => SocketAddr::new(address, 8732).to_string(),
-            Err(_) if !text.contains([':', '/']) => format!("{text}:8732"),
-            Err(_) => text.to_owned(),
-        };
-        let mut node: Self = full.parse().map_err(ExitError::failed)?;
-        if node.chain == ChainId::MAINNET {
-            let head = node.ask::<Header>("/chains/main/blocks/head/header").await;
-            node.chain = head.map_err(|error| match error.by_hand.is_some() {
-                true => ExitError::failed(format!(
+        let text = trim(text);
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme);
+        // Only a URL can have a chain, a password or a path.
+        let usual = Address::typed(text, PORT).ok().filter(|_| !text.contains(['=', '@']) && scheme != Some("https"));
+        let usual = usual.and_then(|address| format!("http://{address}").parse().ok());
+        // `http://host` means port 80, but people mostly mean the usual one.
+        let mut all = Vec::from_iter(text.parse().ok().filter(|_| scheme.is_some() || usual.is_none()));
+        all.extend(usual);
+        all.dedup();
+        let mut error = text.parse::<Self>().err().unwrap_or_default();
+        for node in all {
+            if Self::chain(&node) != ChainId::MAINNET {
+                return Ok(node);
+            }
+            error = match node.ask::<Header>("/chains/main/blocks/head/header").await {
+                Ok(head) => return Ok(Self { chain: head.chain_id, ..node }),
+                Err(error) if error.by_hand.is_none() || node.name().starts_with("https") => error.to_string(),
+                Err(_silent) => format!(
                     "It does not answer at {}.\noctez-node answers other machines only if you start it with --rpc-addr 0.0.0.0",
                     node.name()
-                )),
-                false => error.into(),
-            })?.chain_id;
+                ),
+            };
         }
-        Ok(node)
+        Err(ExitError::failed(error))
+    }
+
+    /// Says what to do if nothing answers.
+    fn advice(&self) -> &'static str {
+        match Address::typed(&self.name(), 80).map(|address| address.port()) {
+            _ if self.name().starts_with("https") => "start it, or write http:// if that port has no TLS",
+            Ok(80) => "start it, or add its port, usually :8732",
+            Ok(_) | Err(_) => "start it",
+        }
     }
 
     /// Returns the text for `octez_node` and `--head`. It may have a password.
@@ -203,7 +238,7 @@ impl OctezNode {
         let node = self.name();
         let unreachable = |error: reqwest::Error| {
             let what = format!("no octez-node answers at {node}: {}", describe(&error.without_url()));
-            OctezError { by_hand: Some(self.chain), ..OctezError::new(what, "start it") }
+            OctezError { by_hand: Some(self.chain), ..OctezError::new(what, self.advice()) }
         };
         let http = match self.http.get() {
             Some(http) => http,

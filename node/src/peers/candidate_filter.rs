@@ -144,9 +144,9 @@ pub(crate) mod tests {
             disk: DiskHealth::Healthy,
             draining: false,
             unreachable: BTreeSet::new(),
-            address: "n1:7101".to_owned(),
+            address: "n1:7101".parse().unwrap(),
             peer_addresses: BTreeMap::new(),
-            version: String::new(),
+            version: "0".parse().unwrap(),
             clock: Duration::ZERO,
             more: BTreeMap::new(),
         }

@@ -117,7 +117,7 @@ impl Head {
             return Err(io::Error::other(format!("it is larger than {MAX_FRAME} bytes")));
         }
         let body = self.body(from).await?;
-        let text = |body| String::from_utf8_lossy(body).into_owned();
+        let text = |body| tezos::printed::line(&String::from_utf8_lossy(body));
         Ok(match self.code {
             OK => Ok(PeerMessage { boot: self.boot, body }),
             NOT_HANDLED => Err(CallError::NotHandled(text(&body))),

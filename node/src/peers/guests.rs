@@ -21,7 +21,7 @@ use tokio_rustls::{TlsConnector, client, server};
 
 use super::accept::HANDSHAKE_TIMEOUT;
 use super::tls::{OwnKey, guests_client_config};
-use crate::peers::invitation::{Code, Visit, Welcome};
+use crate::peers::invitation::{Code, Refusal, Visit, Welcome};
 
 /// The part of a node that has its invitation.
 pub(crate) trait Host: Send + Sync {
@@ -29,7 +29,7 @@ pub(crate) trait Host: Send + Sync {
     fn code(&self) -> Option<Code>;
 
     /// Answers a machine that has proven this code.
-    fn answer(self: Arc<Self>, code: Code, visit: Visit) -> BoxFuture<'static, Result<Welcome, String>>;
+    fn answer(self: Arc<Self>, code: Code, visit: Visit) -> BoxFuture<'static, Result<Welcome, Refusal>>;
 }
 
 /// The host of a peer port, once the node has started.
@@ -65,7 +65,7 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize)
 async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     let mut json = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut json).await?;
-    Ok(serde_json::from_slice(&json)?)
+    crate::input::foreign(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
 /// Answers one visit. A machine without the code gets no byte.
@@ -91,8 +91,8 @@ async fn connect(tcp: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
 /// Sends a visit.
 ///
 /// # Errors
-/// Returns an error if the other end does not have this code. The inner error is its refusal.
-pub async fn visit(tcp: TcpStream, code: &Code, visit: &Visit) -> io::Result<Result<Welcome, String>> {
+/// Returns an error if the other end does not have this code, and `InvalidInput` if its answer is wrong. The inner error is its refusal.
+pub async fn visit(tcp: TcpStream, code: &Code, visit: &Visit) -> io::Result<Result<Welcome, Refusal>> {
     let mut stream = connect(tcp).await?;
     let [own, host] = challenges(stream.get_ref().1)?;
     prove(&mut stream, code, own).await?;
@@ -114,8 +114,8 @@ mod tests {
             Some(self.clone())
         }
 
-        fn answer(self: Arc<Self>, _: Code, _: Visit) -> BoxFuture<'static, Result<Welcome, String>> {
-            Box::pin(async { Err("heard".to_owned()) })
+        fn answer(self: Arc<Self>, _: Code, _: Visit) -> BoxFuture<'static, Result<Welcome, Refusal>> {
+            Box::pin(async { Err(Refusal::Text("heard".to_owned())) })
         }
     }
 
@@ -135,12 +135,12 @@ mod tests {
     #[tokio::test]
     async fn a_guessed_forwarded_or_replayed_proof_gets_no_answer() {
         let code = Code::random().unwrap();
-        let ask = Visit::Ask { address: String::new(), name: None };
+        let ask = Visit::Ask { address: Default::default(), name: None };
         let host = || {
             let host = Arc::new(code.clone());
             server(|stream| serve(stream, host))
         };
-        assert_eq!(visit(host().await, &code, &ask).await.unwrap().unwrap_err(), "heard");
+        assert!(matches!(visit(host().await, &code, &ask).await, Ok(Err(Refusal::Text(_)))));
         visit(host().await, &Code::random().unwrap(), &ask).await.unwrap_err();
 
         // A machine in between has a TLS connection with each, and passes on every byte.

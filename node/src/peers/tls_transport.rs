@@ -13,6 +13,7 @@ use raft_store::hello::Boot;
 use raft_store::identity::{NodeKey, fingerprint_of};
 use raft_store::runtime;
 use rules::member::{Fingerprint, Member};
+use rules::names::Address;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
 use socket2::SockRef;
@@ -98,7 +99,7 @@ impl Transport for TlsTransport {
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
         Box::pin(async {
-            let connected = TcpStream::connect(&member.address).await;
+            let connected = TcpStream::connect(&*member.address).await;
             connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         })
     }
@@ -108,7 +109,7 @@ impl Transport for TlsTransport {
 #[derive(Debug)]
 pub(crate) struct PeerClient {
     tls: Arc<ClientConfig>,
-    address: String,
+    address: Address,
     members: Addresses,
     // Separate connections, because many requests of bakers must not delay the heartbeats.
     messages: Lane,

@@ -4,6 +4,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tezos::printed::read_line;
 use tokio::time::Instant;
 
 /// Whether a node trusts the boot of another node that sent a hello, and if not, why.
@@ -14,11 +15,11 @@ pub enum PeerTrust {
     /// An earlier boot of the same node sent a hello a moment ago, so two processes may use copies
     /// of one data directory. The earlier one stays trusted as long as it sends hellos. Or this hello
     /// is older than the last one, which the next hello will show.
-    Duplicate(String),
+    Duplicate(#[serde(deserialize_with = "read_line")] String),
     /// It belongs to another cluster, or has another key.
-    Foreign(String),
+    Foreign(#[serde(deserialize_with = "read_line")] String),
     /// It has lost data that it once had.
-    RolledBack(String),
+    RolledBack(#[serde(deserialize_with = "read_line")] String),
     /// It was removed from the cluster.
     Removed,
 }

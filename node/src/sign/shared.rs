@@ -24,9 +24,6 @@ use crate::keys::share::Share;
 use crate::request::reply::Reply;
 use crate::request::{PartRequest, Parts, SignRequest, SignerRequest};
 
-/// How much of another node's error is shown.
-const ERROR_CHARS_MAX: usize = 300;
-
 /// A request of the baker for a shared key.
 pub(super) struct SharedRequest<'request> {
     request: &'request SignRequest,
@@ -169,10 +166,7 @@ impl Collected {
                     self.parts.entry(id).or_default().insert(node, part);
                 }
             }
-            Err(why) => {
-                let why = why.chars().filter(|c| !c.is_control()).take(ERROR_CHARS_MAX);
-                self.missing.insert(node, why.collect());
-            }
+            Err(why) => drop(self.missing.insert(node, why)),
         }
     }
 

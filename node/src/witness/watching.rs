@@ -11,6 +11,7 @@ use raft_store::audit::AuditEvent;
 use raft_store::replica::Replica;
 use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::mutant::{self, Mutant};
+use rules::names::Address;
 use rules::state::EnrolledKey;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -144,7 +145,7 @@ impl Witness {
     /// Disables a key if `proof` finds a message that only another signer can have signed.
     async fn judge(
         &self,
-        (hash, shown_by): (PublicKeyHash, Option<String>),
+        (hash, shown_by): (PublicKeyHash, Option<Address>),
         proof: impl Fn(&EnrolledKey) -> Option<Pending>,
         cluster: &Cluster,
         times: &Times,
@@ -173,7 +174,7 @@ impl Witness {
         };
         replica.auditor().emit(|| AuditEvent::OtherSigner { key: hash, bytes: message.bytes(), signature: &signature });
         tracing::error!(
-            key = %hash, %level, %round, bytes = finding.bytes, %signature, shown_by = finding.shown_by,
+            key = %hash, %level, %round, bytes = finding.bytes, %signature, shown_by = finding.shown_by.as_deref(),
             "another signer uses this key, so it is disabled here; `quorate cluster status` says how to continue"
         );
         // First, because the command may be committed although its reply is lost.

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use rules::member::Member;
+use rules::names::Address;
 
 use crate::hello::{Boot, Hello, PeerCheckError, PeerRecord};
 
@@ -29,8 +30,8 @@ impl PeerRecords {
 
     /// Returns the last address of a peer.
     #[must_use]
-    pub fn address(&self, peer: u64) -> Option<String> {
-        self.0.lock().get(&peer)?.address.clone()
+    pub fn address(&self, peer: u64) -> Option<Address> {
+        self.0.lock().get(&peer)?.address.as_ref()?.parse().ok()
     }
 
     /// Returns a member with its last address.
@@ -42,8 +43,8 @@ impl PeerRecords {
     }
 
     /// Sets the address of a peer, until it reports another one.
-    pub fn set_address(&self, peer: u64, address: String) {
-        self.0.lock().entry(peer).or_default().address = Some(address);
+    pub fn set_address(&self, peer: u64, address: &Address) {
+        self.0.lock().entry(peer).or_default().address = Some(address.to_string());
     }
 
     /// Returns all records.

@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
+use tezos::printed::shell;
 
 use super::mount::{self, Mount};
 
@@ -100,7 +101,7 @@ pub fn check_mounted(path: &Path) -> io::Result<()> {
     match mount::missing(&fstab, &mounts, path) {
         None => Ok(()),
         Some(point) => {
-            let point = point.display();
+            let point = shell(point);
             let what = format!("{point}: the volume in /etc/fstab is missing; run `mount {point}`");
             Err(io::Error::new(io::ErrorKind::NotFound, what))
         }
@@ -297,7 +298,7 @@ fn check_dataset(name: &Path) -> Result<(), Doubt> {
     let mut zfs = Command::new("zfs");
     let answer = zfs.args(["get", "-H", "-o", "value", "sync"]).arg(name).output();
     if answer.is_ok_and(|answer| answer.stdout.trim_ascii() == b"disabled") {
-        let name = name.display();
+        let name = shell(name);
         return Err(Doubt {
             remedy: Some(format!("run `zfs set sync=standard {name}`")),
             ..Doubt::certain(format!("{name} has `sync=disabled`"))

@@ -6,6 +6,7 @@ use openraft::ReadPolicy;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use rules::command::{Action, ApplyOutcome, Proposal};
 use serde::{Deserialize, Serialize};
+use tezos::printed::read_line;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Replica;
@@ -44,6 +45,7 @@ pub enum CommitError {
     #[error("this node has stopped: {reason}")]
     Stopped {
         /// The reason.
+        #[serde(deserialize_with = "read_line")]
         reason: String,
     },
 }

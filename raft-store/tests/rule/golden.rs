@@ -57,7 +57,7 @@ fn one_of_each() -> Vec<(&'static str, Action)> {
         (
             "change nodes",
             Action::Command(OperatorCommand::ChangeNodes {
-                join: vec![Member { address: "n4:7101".to_owned(), fingerprint: Fingerprint([4; 32]) }],
+                join: vec![Member { address: "n4:7101".parse().unwrap(), fingerprint: Fingerprint([4; 32]) }],
                 leave: BTreeSet::from([3]),
             }),
         ),

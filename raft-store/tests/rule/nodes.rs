@@ -11,7 +11,7 @@ use crate::requests::refused;
 const DONE: ApplyOutcome = ApplyOutcome::Applied { generation: 0 };
 
 fn member(key: u8) -> Member {
-    Member { address: format!("n{key}:7101"), fingerprint: Fingerprint([key; 32]) }
+    Member { address: format!("n{key}:7101").parse().unwrap(), fingerprint: Fingerprint([key; 32]) }
 }
 
 /// Applies a membership with these voters, in which `listed` are all nodes.

@@ -82,7 +82,7 @@ pub(crate) fn import(level: u32, round: Option<u32>) -> ImportedWatermark {
 
 /// Returns a lost cluster of one node, whose order was signed.
 pub(crate) fn lost_cluster() -> LostCluster {
-    let member = Member { address: "n1:7101".to_owned(), fingerprint: Fingerprint([1; 32]) };
+    let member = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([1; 32]) };
     let stopped = false;
     LostCluster {
         nodes: BTreeMap::from([(1, LostNode { member, stopped })]),

@@ -15,7 +15,7 @@ use rules::member::{Fingerprint, Member};
 use crate::entries::{entry, id, vote};
 
 fn member(number: u8) -> Member {
-    Member { address: format!("n{number}:7101"), fingerprint: Fingerprint([number; 32]) }
+    Member { address: format!("n{number}:7101").parse().unwrap(), fingerprint: Fingerprint([number; 32]) }
 }
 
 fn membership() -> Membership {

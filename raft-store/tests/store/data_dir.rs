@@ -79,7 +79,7 @@ fn refused(result: Result<DataDir, DataDirError>, code: u8, texts: &[&str]) {
 }
 
 fn binding(me: u64, own: Fingerprint) -> ClusterBinding {
-    let member = |fingerprint| Member { address: "n:7101".to_owned(), fingerprint };
+    let member = |fingerprint| Member { address: "n:7101".parse().unwrap(), fingerprint };
     let others = [1, 2, 3].map(|id| (id, member(Fingerprint([id.try_into().unwrap(); 32]))));
     let mut members: BTreeMap<u64, Member> = others.into();
     members.insert(me, member(own));
@@ -103,9 +103,9 @@ fn hello_of(dir: &DataDir) -> Hello {
         disk: DiskHealth::Healthy,
         draining: false,
         unreachable: std::collections::BTreeSet::new(),
-        address: "n1:7101".to_owned(),
+        address: "n1:7101".parse().unwrap(),
         peer_addresses: BTreeMap::new(),
-        version: String::new(),
+        version: "0".parse().unwrap(),
         clock: Duration::ZERO,
         more: BTreeMap::new(),
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tezos::printed::read_line;
 use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, Signature};
 
 use crate::state::SignatureMode;
@@ -141,7 +142,10 @@ pub enum Refusal {
     FormatNotAgreed { format: u16, agreed: u16 },
     /// The message cannot be decoded.
     #[error("{reason}")]
-    Malformed { reason: String },
+    Malformed {
+        #[serde(deserialize_with = "read_line")]
+        reason: String,
+    },
     /// tz4 keys sign in the proof-of-possession scheme, which is version 2 and later.
     #[error("signature version {version} is not supported for tz4 keys")]
     VersionNotSupported { version: u8 },

@@ -13,7 +13,7 @@ pub use nodes::unknown_to;
 
 use std::collections::BTreeSet;
 
-use crate::words::{and, capital, duration, short};
+use crate::words::{and, capital, duration};
 use crate::{Code, Cost, Facts, KeyFacts, Problem, Rival, Verdict};
 
 /// Returns all problems, the most expensive first.
@@ -104,7 +104,7 @@ fn other_signer(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     let running = facts.rivals.iter().find(|it| it.key == hash && it.verdict == Verdict::Elsewhere);
     Some(match (running.map(Rival::words), &finding.shown_by) {
         (Some((what, next)), _) => found(what).next(format!("{next}.")),
-        (None, Some(at)) => found(format!("the cluster of the node at {} has signed level {level} with it", short(at))).run(
+        (None, Some(at)) => found(format!("the cluster of the node at {} has signed level {level} with it", at.short())).run(
             "To keep that cluster, run `quorate invite` there. To keep this one, switch that one off permanently, then run",
             enable,
         ),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use rules::member::{DiskHealth, Power};
 use rules::state::NodeStatus;
+use tezos::printed::shell;
 
 use crate::words::{and, duration};
 use crate::{Code, Cost, Facts, Fault, NodeReport, Problem, Role, Silence, Stuck};
@@ -81,8 +82,7 @@ fn alone(facts: &Facts) -> Problem {
 }
 
 fn moved(node: &NodeReport, cost: Cost) -> Option<Problem> {
-    let what =
-        format!("{} has a new address, and the others still call {}", node.name, crate::words::short(&node.address));
+    let what = format!("{} has a new address, and the others still call {}", node.name, node.address.short());
     let problem = Problem::new(Code::NewAddress, cost, what).run(format!("On {}, run", node.name), "quorate setup");
     node.facts.note.faults.contains(&Fault::AddressGone).then_some(problem)
 }
@@ -166,7 +166,8 @@ fn silent(facts: &Facts, node: &NodeReport, cost: Cost) -> Problem {
 pub fn unknown_to(facts: &Facts, node: &NodeReport) -> String {
     format!(
         "Run `quorate init --again --join {}` there, then `quorate cluster replace {} MEMBER` here, with the line that it prints.",
-        facts.member, node.id
+        shell(&facts.member),
+        node.id
     )
 }
 

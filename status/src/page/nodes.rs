@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
-use crate::words::{duration, short};
+use crate::words::duration;
 use crate::{NodeReport, Role, Speed, Status};
 
 type Place<'a> = (&'a NodeReport, f64, f64);
@@ -21,7 +21,7 @@ pub(super) fn section(status: &Status) -> Markup {
                     tr { th { "Node" } th { "State" } th { "Disk" } th { "Keys" } }
                     @for node in &status.nodes {
                         tr {
-                            td { (node.name) small { (short(&node.address)) } }
+                            td { (node.name) small { (node.address.short()) } }
                             td.bad[is_sick(node)] {
                                 (state(node))
                                 @if let Some(ms) = node.hello_ms.filter(|_| !node.answers()) { small { "for " (duration(ms / 1000)) } }

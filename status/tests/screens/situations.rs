@@ -10,7 +10,7 @@ use crate::cluster::{HEAD, answered, dead, hash, healthy, level, sick, silent, t
 const EDIT: &str = "may not sign attestations; allow it with `quorate key edit KEY --kind block,attestation`";
 
 fn rival(facts: &mut Facts, verdict: Verdict) {
-    facts.rivals.push(Rival { verdict, key: hash(0), address: "10.0.0.9:7101".to_owned() });
+    facts.rivals.push(Rival { verdict, key: hash(0), address: "10.0.0.9:7101".parse().unwrap() });
 }
 
 fn found(facts: &mut Facts) {
@@ -56,7 +56,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         it.old_nodes.push(OldNode::new(
             [0; 16],
             2,
-            rules::member::Member { address: "10.0.0.8:7101".to_owned(), fingerprint: Fingerprint([8; 32]) },
+            rules::member::Member { address: "10.0.0.8:7101".parse().unwrap(), fingerprint: Fingerprint([8; 32]) },
         ))
     }),
     ("setup interrupted early", |it| *it = Facts::default()),
@@ -225,7 +225,7 @@ pub(crate) const SITUATIONS: &[Situation] = &[
             .settings
             .extend([("[times]".into(), "400".into()), ("heartbeat_url".into(), String::new())])
     }),
-    ("upgrade", |it| it.nodes[2].version = Some("0.10.0".to_owned())),
+    ("upgrade", |it| it.nodes[2].version = Some("0.10.0".parse().unwrap())),
     ("no backup, no alert", |it| {
         it.backup_age_s = None;
         set_all(it, "heartbeat_url", "")

@@ -87,7 +87,7 @@ async fn addresses(context: &ScenarioContext, third: u64, pair: [u64; 2]) -> Res
     let status = world.status(third).await;
     let nodes = status.map_err(|error| error.to_string())?.facts.nodes.into_iter();
     let of_pair = nodes.filter(|node| pair.contains(&node.id));
-    Ok(of_pair.map(|node| node.address).collect())
+    Ok(of_pair.map(|node| node.address.to_string()).collect())
 }
 
 async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioError> {

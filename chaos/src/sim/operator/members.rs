@@ -347,7 +347,7 @@ fn set_addresses(world: &World) {
         let records = running.cluster.data_dir().peer_records();
         for other in &hosts {
             if let Some(node) = other.node() {
-                records.set_address(node, other.address());
+                records.set_address(node, &other.address());
             }
         }
     }

@@ -38,7 +38,7 @@ pub(super) async fn lie(world: &Arc<World>, hosts: &[Arc<Host>], stolen: Option<
 /// Makes a card of the cluster that of a rival which was there first.
 fn twist(mut card: Card, key: Fingerprint, dice: &mut Dice) -> Card {
     let target = card.cluster.unwrap_or_default();
-    "192.0.2.200:7101".clone_into(&mut card.address);
+    card.address = std::net::SocketAddr::from(([192, 0, 2, 200], 7101)).into();
     card.majority = [key].into();
     card.members.clear();
     if dice.chance(500) {

@@ -70,12 +70,12 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
 
 async fn closed_ports(config: &Config, status: &Status) -> Vec<Problem> {
     let others = status.nodes.iter().filter(|node| node.answers() && status.me != Some(node.id));
-    let hosts = others.filter_map(|node| node.address.rsplit_once(':'));
-    let addresses = hosts
-        .flat_map(|(host, _)| [config.signer.listen, config.ops_listen].map(|own| format!("{host}:{}", own.port())));
-    let tried = addresses.map(async |address| {
-        let error = async { timeout(Duration::from_secs(3), TcpStream::connect(&address)).await? }.await.err()?;
-        let next = firewall("this machine", &config.peers_address, &address, &error.to_string());
+    let ports =
+        others.flat_map(|node| [config.signer.listen, config.ops_listen].map(|own| (&node.address, own.port())));
+    let tried = ports.map(async |(to, port)| {
+        let error =
+            async { timeout(Duration::from_secs(3), TcpStream::connect((to.bare_host(), port))).await? }.await.err()?;
+        let next = firewall("this machine", &config.peers_address, (to, port), &error.to_string());
         Some(found(Cost::Later, "Your baker may be locked out too").next(next))
     });
     join_all(tried).await.into_iter().flatten().collect()

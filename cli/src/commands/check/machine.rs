@@ -14,6 +14,7 @@ use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use status::{Cost, Problem, Status};
 use tezos::PublicKeyHash;
+use tezos::printed::shell;
 
 use super::findings::{Findings, found};
 use crate::local::machine::{Machine, NEVER_RETURNS, run, systemctl};
@@ -52,9 +53,11 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<S
 fn retired(config: &Config) -> Option<Problem> {
     let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
     let paths = dirs.flat_map(fs::read_dir).flatten().flatten().map(|file| file.path());
+    // `shred` follows a link.
+    let paths = paths.filter(|path| !path.is_symlink());
     let is_key =
         |path: &PathBuf| path.file_stem().and_then(|name| name.to_str()?.parse::<PublicKeyHash>().ok()).is_some();
-    let files: Vec<_> = paths.filter(is_key).map(|path| format!("{path:?}")).collect();
+    let files: Vec<_> = paths.filter(is_key).map(shell).collect();
     let problem = found(Cost::Now, "This node was removed from its cluster, and can never return");
     (DataDir::cluster_at(&config.data_dir)? == ClusterState::Removed).then(|| match files.is_empty() {
         true => problem.next("Leave it off. It has no key files."),

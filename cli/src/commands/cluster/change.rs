@@ -128,7 +128,7 @@ impl Progress {
     fn new(join: &[MemberSpec], leave: &BTreeSet<u64>, status: &Status) -> Self {
         let address = |id: &u64| {
             let node = status.nodes.iter().find(|node| node.id == *id);
-            node.map_or_else(|| "removed before".to_owned(), |node| node.address.clone())
+            node.map_or_else(|| "removed before".to_owned(), |node| node.address.to_string())
         };
         let leave = leave.iter().map(|id| (*id, address(id)));
         Self {

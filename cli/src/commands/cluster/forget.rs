@@ -8,16 +8,17 @@ use node::exit::ExitError;
 use rules::command::OperatorCommand;
 use rules::lost_cluster::{LostCluster, LostNode, Orders};
 use rules::member::Member;
+use rules::names::Address;
 use status::OldNode;
 
 use crate::local::{output, with_node};
 
-pub(super) fn run(file: &Path, address: &str, yes: bool) -> Result<(), ExitError> {
+pub(super) fn run(file: &Path, address: &Address, yes: bool) -> Result<(), ExitError> {
     with_node(file, async |node| {
         let old_nodes = node.status().await?.facts.old_nodes;
-        let (gone, others): (Vec<_>, Vec<_>) = old_nodes.into_iter().partition(|node| node.address == address);
+        let (gone, others): (Vec<_>, Vec<_>) = old_nodes.into_iter().partition(|node| node.address == *address);
         if gone.is_empty() {
-            let others: Vec<_> = others.into_iter().map(|node| node.address).collect();
+            let others: Vec<_> = others.into_iter().map(|node| node.address.to_string()).collect();
             let what = match others.is_empty() {
                 true => "no node of a lost cluster is missing".to_owned(),
                 false => {

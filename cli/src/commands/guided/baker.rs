@@ -9,6 +9,7 @@ use status::words::duration;
 use tezos::{ChainId, PublicKey, PublicKeyHash};
 
 use super::talk::{self, remark};
+use crate::commands::args::key_hash;
 use crate::local::output::note;
 use crate::local::wallets::Wallet;
 
@@ -63,7 +64,7 @@ impl Baker {
     ) -> Result<Self, ExitError> {
         let check = async |text: &str| {
             let unknown = || ExitError::failed("There is no baker with this address. Copy it again.");
-            let address = text.parse().map_err(|_wrong| unknown())?;
+            let address = key_hash(text).map_err(|what| ExitError::failed(format!("{what}. Copy it again.")))?;
             let keys = chain.keys_of(address).await.map_err(|error| match error.status {
                 // That is how an octez-node says it.
                 Some(404 | 500) => unknown(),

@@ -7,7 +7,6 @@ use node::exit::{Exit, ExitError};
 use node::peers::invitation::{Code, Invitation};
 use raft_store::replica::system_clock;
 use status::Status;
-use status::words::short;
 use tokio::time::{Instant, sleep};
 
 use super::keys;
@@ -59,7 +58,7 @@ impl Invite {
             show_summary(machine).await?;
         }
         let addresses = done.guests.iter().map(|guest| &guest.member.address);
-        let new = and(addresses.filter(|new| before.iter().all(|old| old.address != **new)).map(|new| short(new)));
+        let new = and(addresses.filter(|new| before.iter().all(|old| old.address != **new)).map(|new| new.short()));
         if !new.is_empty() {
             show_update(machine, &new)?;
         }
@@ -71,7 +70,7 @@ impl Invite {
         let (node, status) = (machine.node()?, machine.status().await?);
         let invitation = self.open(machine, &status).await?;
         if !invitation.is_used() {
-            let line = format!("quorate join {} {}", short(&machine.config()?.peers_address), invitation.code);
+            let line = format!("quorate join {} {}", machine.config()?.peers_address.short(), invitation.code);
             note(&introduction(&status, &invitation.replaces));
             if self.yes {
                 output::line(&line);

@@ -5,20 +5,21 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use node::cluster::MemberSpec;
-use node::config::{Config, is_host_and_port};
+use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use node::ops::heartbeat_url;
 use node::peers::guests;
-use node::peers::invitation::{Code, Guest, Visit, Welcome, firewall};
+use node::peers::invitation::{Code, Guest, Refusal, Visit, Welcome, firewall};
+use node::peers::tls_transport::key_at;
 use raft_store::replica::system_clock;
+use rules::names::{Address, NodeName, PEERS_PORT, Version};
 use status::Status;
 use status::words::duration;
-use status::words::short;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::place::{self, PEERS_PORT, Place};
+use super::place::{self, Place};
 use super::talk::{self, ADDING};
 use super::{old_node, secrets, settings};
 use crate::local::machine::Machine;
@@ -45,15 +46,15 @@ pub(in crate::commands) struct Join {
 /// The way to the inviting node.
 struct Way {
     /// The peer addresses of that node and of this one.
-    host: String,
-    own: String,
+    host: Address,
+    own: Address,
     code: Code,
 }
 
 impl Join {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let code = self.code.concat().parse().map_err(|error| ExitError::new(Exit::Config, error))?;
-        let (host, address) = self.addresses().await?;
+        let (host, code) = read_line(&format!("{} {}", self.host, self.code.join(" ")))?;
+        let address = self.own_address(&host).await?;
         let mut status = machine.status().await.ok();
         let is_member = match &status {
             Some(status) => old_node::is_member_with(machine, status, &host).await?,
@@ -68,7 +69,7 @@ impl Join {
         } else {
             place::check_address(address)?;
             let listen = SocketAddr::new(address, PEERS_PORT);
-            (listen.to_string(), listen, self.place.wish())
+            (listen.into(), listen, self.place.wish())
         };
         let way = Way { host, own, code };
         // The other node connects back. If this port is in use, the node of this machine answers.
@@ -83,7 +84,7 @@ impl Join {
             return Ok(());
         }
         let welcome = welcome?;
-        check_fits(&welcome, system_clock()().as_secs())?;
+        check_fits(&welcome.host, (&welcome.version, welcome.now_s), system_clock()().as_secs())?;
         let member = status.and_then(|status| status.member.parse::<MemberSpec>().ok()).map(|own| own.member());
         if let Some(own) = welcome.guests.iter().find(|guest| Some(&guest.member) == member.as_ref()) {
             note(&format!("This machine is {} already. Nothing was changed.", own.name));
@@ -93,29 +94,19 @@ impl Join {
         way.arrive(machine, welcome.name).await
     }
 
-    /// Returns the peer address of the inviting node, and the address of this machine on the way to it.
-    async fn addresses(&self) -> Result<(String, IpAddr), ExitError> {
-        let host = match self.host.trim_matches(['[', ']']).parse() {
-            Ok(address) => SocketAddr::new(address, PEERS_PORT).to_string(),
-            Err(_) if is_host_and_port(&self.host) => self.host.clone(),
-            Err(_) => format!("{}:{PEERS_PORT}", self.host),
-        };
-        let own = lookup_host(host.clone()).await.ok().and_then(|mut all| all.find_map(place::address_towards));
-        let own = own.ok_or_else(|| {
-            ExitError::failed(format!(
-                "this machine finds no way to {}. Copy the line again, and check the network.",
-                self.host
-            ))
-        })?;
-        Ok((host, self.place.address.unwrap_or(own)))
+    /// Returns the address of this machine on the way to the inviting node.
+    async fn own_address(&self, host: &Address) -> Result<IpAddr, ExitError> {
+        let own = lookup_host(&**host).await.ok().and_then(|mut all| all.find_map(place::address_towards));
+        let no_way =
+            format!("this machine finds no way to {}. Copy the line again, and check the network.", host.short());
+        own.map(|own| self.place.address.unwrap_or(own)).ok_or_else(|| ExitError::failed(no_way))
     }
 
     async fn create(&self, machine: &Machine, way: &Way, welcome: &Welcome, address: IpAddr) -> Result<(), ExitError> {
         if !machine.file.exists() {
             let chain = octez_node(welcome, &way.host).await;
-            let url = welcome.heartbeat_url.clone().and_then(|url| url.try_into().ok());
-            settings::write(machine, &welcome.name, address, (chain.as_ref(), url.as_ref()), welcome.baker)?;
-            settings::add_times(machine, &welcome.times)?;
+            let urls = (chain.as_ref(), welcome.heartbeat_url.as_ref());
+            settings::write(machine, &welcome.name, address, urls, welcome.baker, &welcome.times)?;
         }
         old_node::give_up(machine, welcome, self.yes).await?;
         let name = machine.config()?.name;
@@ -145,7 +136,7 @@ impl Join {
 
 impl Way {
     /// Takes a place for the node that runs now.
-    async fn arrive(&self, machine: &Machine, name: String) -> Result<(), ExitError> {
+    async fn arrive(&self, machine: &Machine, name: NodeName) -> Result<(), ExitError> {
         let own: MemberSpec = machine.node()?.status().await?.member.parse().map_err(ExitError::failed)?;
         let guest = Guest { name, member: own.member() };
         let welcome = self.visit(Visit::Arrive(guest.clone())).await?;
@@ -154,22 +145,46 @@ impl Way {
     }
 
     async fn visit(&self, visit: Visit) -> Result<Welcome, ExitError> {
-        let silent =
-            |error: io::Error| ExitError::failed(firewall("this machine", &self.own, &self.host, &error.to_string()));
-        let tcp = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.host)).await? };
-        let answer = timeout(VISIT_TIMEOUT, guests::visit(tcp.await.map_err(silent)?, &self.code, &visit)).await;
-        let invalid = format!(
-            "this code is not valid any more. On {}, run `quorate invite`,\nand use the new line.",
-            short(&self.host)
-        );
-        answer.map_err(|elapsed| silent(elapsed.into()))?.unwrap_or(Err(invalid)).map_err(ExitError::failed)
+        let Self { host, own, code } = self;
+        let silent = |error: io::Error| {
+            ExitError::failed(firewall("this machine", own, (host, host.port()), &error.to_string()))
+        };
+        let tcp = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&**host)).await? };
+        let answer = timeout(VISIT_TIMEOUT, guests::visit(tcp.await.map_err(silent)?, code, &visit)).await;
+        let short = host.short();
+        Err(ExitError::failed(match answer.map_err(|elapsed| silent(elapsed.into()))? {
+            Ok(Ok(welcome)) => return Ok(welcome),
+            Ok(Err(Refusal::Text(what))) => what,
+            Ok(Err(Refusal::Unreachable { unreachable })) => {
+                firewall("the other nodes", host, (own, own.port()), &unreachable)
+            }
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                format!(
+                    "{short} has sent an answer that no intact node sends ({error}).\nIt may be hacked. Do not join it."
+                )
+            }
+            Err(_other) if key_at(host).await.is_none() => format!(
+                "what answers at {host} is not the port of a node for other nodes, usually {PEERS_PORT}.\nCopy the line again as it was printed."
+            ),
+            Err(_code) => {
+                format!("this code is not valid any more. On {short}, run `quorate invite`,\nand use the new line.")
+            }
+        }))
     }
 }
 
-fn check_fits(welcome: &Welcome, now_s: u64) -> Result<(), ExitError> {
-    let (own, Welcome { host, version, .. }) = (env!("CARGO_PKG_VERSION"), welcome);
-    let what = match now_s.abs_diff(welcome.now_s) {
-        _ if own != version => format!("this is Quorate {own}. Install {version}, as on {host}."),
+/// Reads the printed line, also with the prompt and the command in front of it.
+fn read_line(line: &str) -> Result<(Address, Code), ExitError> {
+    let wrong = |what: String| ExitError::new(Exit::Config, format!("{what}. Copy the whole line again."));
+    let mut words = line.rsplit("quorate join ").next().unwrap_or(line).split_whitespace();
+    let host = Address::typed(words.next().unwrap_or_default(), PEERS_PORT).map_err(|what| wrong(what.to_owned()))?;
+    Ok((host, words.collect::<String>().parse().map_err(|error| wrong(format!("the code {error}")))?))
+}
+
+fn check_fits(host: &str, (version, its_s): (&Version, u64), now_s: u64) -> Result<(), ExitError> {
+    let own = Version::own();
+    let what = match now_s.abs_diff(its_s) {
+        _ if own != *version => format!("this is Quorate {own}. Install {version}, as on {host}."),
         ..=CLOCK_DIFFERENCE_MAX_S => return Ok(()),
         seconds => format!(
             "the clocks here and on {host} differ by {}. On both, run: timedatectl set-ntp true",
@@ -181,8 +196,8 @@ fn check_fits(welcome: &Welcome, now_s: u64) -> Result<(), ExitError> {
 
 /// Names each setting that must be the same on all nodes, and that this one has not got or cannot use.
 async fn name_differences(config: &Config, welcome: &Welcome) {
-    let own = config.common_settings();
-    for (name, _) in welcome.settings.iter().filter(|(name, mark)| own.get(*name) != Some(mark)) {
+    let differs = |(name, own): &(String, String)| welcome.settings.get(name).is_some_and(|mark| mark != own);
+    for (name, _) in config.common_settings().into_iter().filter(differs) {
         note(&match name.as_str() {
             "[times]" => format!("[times] differs from that of {}. Write the same into node.toml here.", welcome.host),
             _ => format!(
@@ -200,11 +215,11 @@ async fn name_differences(config: &Config, welcome: &Welcome) {
 }
 
 /// Returns the octez-node of the inviting machine. If it runs there, this one needs another address for it.
-async fn octez_node(welcome: &Welcome, host: &str) -> Option<OctezNode> {
+async fn octez_node(welcome: &Welcome, host: &Address) -> Option<OctezNode> {
     if welcome.has_secret_octez_node {
         note(&format!("The address of the octez-node of {} may contain a secret, so it stays there.", welcome.host));
     }
-    let (setting, (host, _)) = (welcome.octez_node.as_ref()?, host.rsplit_once(':')?);
+    let (setting, host) = (welcome.octez_node.as_ref()?.setting(), host.host());
     let Some(local) = ["//127.0.0.1", "//localhost", "//[::1]"].into_iter().find(|local| setting.contains(local))
     else {
         return setting.parse().ok();
@@ -255,10 +270,9 @@ mod tests {
 
     #[test]
     fn another_version_or_a_wrong_clock_is_refused() {
-        let mut welcome =
-            Welcome { host: "n1".to_owned(), version: "9.0.0".to_owned(), now_s: 100, ..Welcome::default() };
-        assert!(check_fits(&welcome, 100).unwrap_err().what.ends_with("Install 9.0.0, as on n1."));
-        welcome.version = env!("CARGO_PKG_VERSION").to_owned();
-        assert_eq!([89, 90, 110, 111].map(|now_s| check_fits(&welcome, now_s).is_ok()), [false, true, true, false]);
+        let other = check_fits("n1", (&"9.0.0".parse().unwrap(), 100), 100);
+        assert!(other.unwrap_err().what.ends_with("Install 9.0.0, as on n1."));
+        let fits = [89, 90, 110, 111].map(|now_s| check_fits("n1", (&Version::own(), 100), now_s).is_ok());
+        assert_eq!(fits, [false, true, true, false]);
     }
 }

@@ -9,7 +9,6 @@ use node::octez_node::OctezNode;
 use rules::member::Fingerprint;
 use rules::state::KeyRole;
 use status::Rival;
-use status::words::short;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
@@ -17,7 +16,7 @@ use super::baker::{self, Baker, other_signer};
 use super::secrets::Secrets;
 use super::talk::{self, number};
 use super::{recover, requests};
-use crate::commands::args::item;
+use crate::commands::args::{item, key_hash};
 use crate::commands::key::check::print_missing;
 use crate::commands::key::silence::MARGIN;
 use crate::local::machine::{Machine, run};
@@ -34,7 +33,7 @@ pub(in crate::commands) struct Add {
     #[arg(long, value_name = "ADDRESS")]
     pub(super) octez_node: Option<String>,
     /// Address of your baker. The chain says which keys it signs with
-    #[arg(long, value_name = "tz...")]
+    #[arg(long, value_name = "tz...", value_parser = key_hash)]
     pub(super) baker: Option<PublicKeyHash>,
     #[command(flatten)]
     pub(super) secrets: Secrets,
@@ -202,8 +201,7 @@ pub(super) async fn show_first_level(
 /// Prints the commands that give a wallet the addresses of keys. One without a usual name is called by its hash.
 pub(super) fn show_imports(keys: impl IntoIterator<Item = (PublicKeyHash, Option<&'static str>)>) {
     for (key, usual) in keys {
-        let is_plain = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-        let known = Wallet::all().iter().find_map(|wallet| wallet.name_of(key)).filter(is_plain);
+        let known = Wallet::all().iter().find_map(|wallet| wallet.name_of(key)).map(tezos::printed::shell);
         let name = known.or_else(|| usual.map(str::to_owned)).unwrap_or_else(|| format!("key-{:.8}", key.to_string()));
         note(&format!("    octez-client import secret key {name} \\\n      http://127.0.0.1:6732/{key} --force"));
     }
@@ -243,7 +241,7 @@ pub(in crate::commands) async fn send(
     let keys = Vec::from_iter(wanted);
     let nodes: Vec<_> = lacking.iter().map(|node| node.fingerprint).collect();
     if !nodes.iter().all(|node| confirmed.contains(node)) {
-        let names = and(lacking.iter().map(|node| format!("{} at {}", node.name, short(&node.address))));
+        let names = and(lacking.iter().map(|node| format!("{} at {}", node.name, node.address.short())));
         let question =
             format!("\nSend the secret {} of {}\nto {names}?", number(keys.len(), "key", "keys"), and(&keys));
         talk::require(&question, yes, "nothing was sent. `quorate key send` asks again.").await?;

@@ -39,7 +39,7 @@ pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, yes: bool) -> 
 /// Returns whether the running node is in one cluster with `host`. It is an error if another cluster needs it.
 pub(super) async fn is_member_with(machine: &Machine, status: &Status, host: &str) -> Result<bool, ExitError> {
     let key = key_at(host).await;
-    if status.nodes.iter().any(|node| key.map_or(node.address == host, |key| key == node.fingerprint)) {
+    if status.nodes.iter().any(|node| key.map_or(*node.address == *host, |key| key == node.fingerprint)) {
         return Ok(true);
     }
     if status.may_fail.is_none() || status.has_given_way() {

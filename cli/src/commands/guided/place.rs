@@ -3,14 +3,12 @@
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::process::Command;
 
-use node::config::node_name;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
+use rules::names::{Address, NodeName, PEERS_PORT};
 
 use super::talk;
 use crate::local::machine::run;
-
-pub(super) const PEERS_PORT: u16 = 7101;
 
 /// The ports for other nodes, for the baker and for the browser.
 pub(super) const PORTS: [u16; 3] = [PEERS_PORT, 6732, 7201];
@@ -21,18 +19,18 @@ pub(super) struct Place {
     #[arg(long, value_name = "IP", value_parser = own_address)]
     pub(super) address: Option<IpAddr>,
     /// Name of this node. Default: the host name, or n1, n2 and so on
-    #[arg(long, value_parser = node_name)]
-    pub(super) name: Option<String>,
+    #[arg(long)]
+    pub(super) name: Option<NodeName>,
 }
 
 impl Place {
     /// Returns the name that this machine would like to have.
-    pub(super) fn wish(&self) -> Option<String> {
+    pub(super) fn wish(&self) -> Option<NodeName> {
         let system = rustix::system::uname();
         let host = system.nodename().to_string_lossy();
-        let host = node_name(host.split('.').next().unwrap_or_default()).ok();
+        let host: Option<NodeName> = host.split('.').next().unwrap_or_default().parse().ok();
         let says_nothing = ["debian", "localhost", "raspberrypi", "ubuntu"];
-        self.name.clone().or_else(|| host.filter(|host| !says_nothing.contains(&host.as_str())))
+        self.name.clone().or_else(|| host.filter(|host| !says_nothing.contains(&&**host)))
     }
 
     /// Returns the address, if there is no doubt: the only private one, or the one on the way to the octez-node.
@@ -60,8 +58,11 @@ impl Place {
 }
 
 fn own_address(text: &str) -> Result<IpAddr, ExitError> {
-    let address = text.trim_matches(['[', ']']).parse().ok();
-    let own = address.filter(|address: &IpAddr| is_own(*address) && !address.is_unspecified());
+    let address = Address::typed(text, PEERS_PORT).map_err(ExitError::failed)?;
+    if !PORTS.contains(&address.port()) {
+        return Err(ExitError::failed("leave out the port; other ports than the usual ones need by-hand.md"));
+    }
+    let own = address.ip().filter(|ip| is_own(*ip) && address.is_specific());
     own.ok_or_else(|| ExitError::failed("this is no IP address of this machine; `hostname -I` lists them"))
 }
 

@@ -153,7 +153,7 @@ pub(super) async fn enroll(machine: &Machine, chain: &OctezNode, backups: &[Path
     run(machine.quorate("cluster recover --yes --watermarks").args(&exports).args(backups).args(head))?;
     let old_nodes = machine.node()?.status().await?.facts.old_nodes;
     if !exports.iter().all(|file| is_given(file)) && old_nodes.iter().any(|old| old.address == config.peers_address) {
-        run(machine.quorate("cluster forget --yes").arg(&config.peers_address))?;
+        run(machine.quorate("cluster forget --yes").arg(&*config.peers_address))?;
     }
     close(machine)?;
     note("");

@@ -65,10 +65,8 @@ async fn ask(chain: &OctezNode, baker: &Baker) -> Result<Option<PublicKey>, Exit
              octez-client show address quorate-requests\n"
     ));
     let read = async |text: &str| {
-        let last = text.rsplit([' ', '\t']).next().unwrap_or_default();
-        let key = item(last).map_err(|_other| {
-            ExitError::failed("Paste the line that begins with \"Public Key\". Type none to let everybody ask.")
-        })?;
+        let next = "Paste the line that begins with \"Public Key\". Type none to let everybody ask.";
+        let key = item(text).map_err(|what| ExitError::failed(format!("{what}.\n{next}")))?;
         key.iter().try_for_each(|key| check(key, baker))?;
         Ok(key)
     };

@@ -1,9 +1,9 @@
 //! Writes and changes the `node.toml` of this machine.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use node::config::{Config, HeartbeatUrl};
@@ -11,6 +11,8 @@ use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
 use node::octez_node::OctezNode;
 use raft_store::disk;
+use rules::names::NodeName;
+use rustix::fs::{Mode, OFlags};
 use tezos::PublicKeyHash;
 use toml::Value;
 use zeroize::Zeroizing;
@@ -24,22 +26,23 @@ use crate::local::user::PACKAGE_DIR;
 /// Writes the first `node.toml` of a machine, and its password.
 pub(super) fn write(
     machine: &Machine,
-    name: &str,
+    name: &NodeName,
     address: IpAddr,
     (octez_node, heartbeat_url): (Option<&OctezNode>, Option<&HeartbeatUrl>),
     baker: Option<PublicKeyHash>,
+    times: &BTreeMap<String, u64>,
 ) -> Result<(), ExitError> {
-    let [peers, signer, ops] = PORTS.map(|port| SocketAddr::new(address, port));
+    let [peers, signer, ops] = PORTS.map(|port| Value::from(SocketAddr::new(address, port).to_string()));
     let data_dir = if machine.is_installed() { PACKAGE_DIR } else { "data" };
     let password = machine.beside("password");
     let setting = |field, value: Option<String>| match value {
         Some(value) => format!("{field} = {}", Value::String(value)),
         None => format!("# {field} = \"...\""),
     };
-    let text = format!(
+    let mut text = format!(
         include_str!("node.toml.in"),
-        name = name,
-        data_dir = data_dir,
+        name = Value::from(&**name),
+        data_dir = Value::from(data_dir),
         octez_node = setting("octez_node", octez_node.map(OctezNode::setting)),
         heartbeat_url = setting("heartbeat_url", heartbeat_url.map(|url| url.secret().to_string())),
         baker = setting("baker", baker.map(|baker| baker.to_string())),
@@ -48,6 +51,10 @@ pub(super) fn write(
         ops = ops,
         password = Value::String(password.display().to_string()),
     );
+    if !times.is_empty() {
+        text +=
+            &format!("\n# The same on every node.\n[times]\n{}", toml::to_string(times).map_err(ExitError::failed)?);
+    }
     let config = Config::parse(&text, &machine.file).map_err(|error| ExitError::new(Exit::Config, error))?;
     config.check_disks()?;
     DirBuilder::new().recursive(true).mode(0o755).create(machine.beside("")).map_err(ExitError::io)?;
@@ -66,16 +73,6 @@ fn has_secret(config: &Config) -> bool {
     config.heartbeat_url.is_some() || config.octez_node.as_ref().is_some_and(OctezNode::may_be_secret)
 }
 
-/// Adds `[times]` to the `node.toml` that [`write()`] has just written.
-pub(super) fn add_times(machine: &Machine, times: &BTreeMap<String, u64>) -> Result<(), ExitError> {
-    if times.is_empty() {
-        return Ok(());
-    }
-    let times = toml::to_string(times).map_err(ExitError::failed)?;
-    let add = |text: &str| format!("{text}\n# The same on every node.\n[times]\n{times}");
-    edit(machine, add).map(drop)
-}
-
 /// Returns whether `setup` or `join` has written `node.toml`. Both create a node immediately afterwards.
 pub(super) fn is_ours(machine: &Machine) -> bool {
     fs::read_to_string(&machine.file).is_ok_and(|text| text.contains("# Written by Quorate"))
@@ -92,8 +89,9 @@ fn put(path: &Path, bytes: &[u8], mode: u32, (user, group): (Option<u32>, Option
     let staged = disk::staged(path);
     let write = || {
         disk::write_atomically(&staged, &[bytes])?;
-        chown(&staged, user, group)?;
-        fs::set_permissions(&staged, Permissions::from_mode(mode))?;
+        let file = File::from(rustix::fs::open(&staged, OFlags::NOFOLLOW | OFlags::NONBLOCK, Mode::empty())?);
+        fchown(&file, user, group)?;
+        file.set_permissions(Permissions::from_mode(mode))?;
         disk::rename(&staged, path)
     };
     write().map_err(ExitError::io)
@@ -147,7 +145,7 @@ pub(super) async fn set(machine: &Machine, field: &str, value: &str, yes: bool) 
 /// Moves the node to a new address, if the old one is gone or `--address` names another. Returns whether it has.
 pub(super) async fn follow_address(machine: &Machine, place: &Place, yes: bool) -> Result<bool, ExitError> {
     let config = machine.config()?;
-    let Ok(old) = config.peers_address.parse().map(|old: SocketAddr| old.ip()) else {
+    let Some(old) = config.peers_address.ip() else {
         return Ok(false);
     };
     // Behind a router, the others know a node by an address that it never had.
@@ -160,8 +158,18 @@ pub(super) async fn follow_address(machine: &Machine, place: &Place, yes: bool) 
     if !talk::agrees(&format!("This machine was at {old}, and is at {new} now. Tell the others?"), yes).await? {
         return Ok(false);
     }
-    let start = |address| format!("\"{}", SocketAddr::new(address, 0).to_string().trim_end_matches('0'));
-    edit(machine, |text| text.replace(&start(old), &start(new)))?;
+    let start = |quote, address| format!("{quote}{}", SocketAddr::new(address, 0).to_string().trim_end_matches('0'));
+    let has_old = |it: Config| {
+        it.peers_address.ip() == Some(old)
+            || [it.peers_listen, it.signer.listen, it.ops_listen].iter().any(|it| it.ip() == old)
+    };
+    edit(machine, |text| {
+        let moved = ['"', '\'']
+            .iter()
+            .fold(text.to_owned(), |text, quote| text.replace(&start(quote, old), &start(quote, new)));
+        // TOML has more ways to write an address.
+        if Config::parse(&moved, &machine.file).is_ok_and(has_old) { text.to_owned() } else { moved }
+    })?;
     machine.stop().await?;
     Ok(true)
 }

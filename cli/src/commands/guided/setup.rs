@@ -7,7 +7,7 @@ use node::config::HeartbeatUrl;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::state::KeyRole;
-use status::words::short;
+use std::collections::BTreeMap;
 
 use super::baker::{self, Baker};
 use super::invite::{self, Invite};
@@ -72,7 +72,7 @@ impl Setup {
         let status = machine.status().await?;
         if has_moved {
             invite::show_summary(machine).await?;
-            invite::show_update(machine, short(&machine.config()?.peers_address))?;
+            invite::show_update(machine, machine.config()?.peers_address.short())?;
             if status.nodes.len() > 1 {
                 return Ok(());
             }
@@ -115,7 +115,8 @@ impl Setup {
             "This is the first of three machines that sign for your baker. On the other two,\n\
              run the line that appears here at the end, not this command.\n",
         );
-        let (name, address) = (place.wish().unwrap_or_else(|| "n1".to_owned()), place.address(found.as_ref()).await?);
+        let name = place.wish().map_or_else(|| "n1".parse(), Ok).map_err(ExitError::failed)?;
+        let address = place.address(found.as_ref()).await?;
         place::check_address(address)?;
         note(&format!("This machine is {name} at {address}."));
         let chain = baker::chain(found).await?;
@@ -130,6 +131,7 @@ impl Setup {
             address,
             (Some(&chain), url.as_ref()),
             baker.as_ref().map(|baker| baker.address),
+            &BTreeMap::new(),
         )?;
         Ok(baker.map(|baker| (chain, baker)))
     }
@@ -151,7 +153,7 @@ impl Setup {
         let text = |baker: Option<tezos::PublicKeyHash>| baker.map(|baker| baker.to_string());
         let setting = |node: Option<OctezNode>| node.as_ref().map(OctezNode::setting);
         for (field, new, old) in [
-            ("name", self.place.name.clone(), config.name),
+            ("name", self.place.name.as_deref().map(str::to_owned), config.name.as_deref().map(str::to_owned)),
             ("octez_node", setting(chain), setting(config.octez_node)),
             ("heartbeat_url", secret(url), secret(config.heartbeat_url)),
             ("baker", text(add.baker), text(config.baker)),

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::path::Path;
 
+use crate::commands::args::key_hash;
 use node::admin::{KeyPolicyReport, KeyReports};
 use node::cluster::{OutstandingGrants, OutstandingReason};
 use node::exit::{Exit, ExitError};
@@ -22,6 +23,7 @@ use crate::local::{output, with_node};
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::commands) struct KeyArgs {
     /// The key, tz1... to tz4...
+    #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
     /// Fail if the key has changed since generation N
     #[arg(long, value_name = "N")]

@@ -4,6 +4,7 @@
 use std::io;
 use std::path::Path;
 
+use crate::commands::args::key_hash;
 use clap::Subcommand;
 use hsm::{CopyRequest, WrappedKey};
 use node::config::Config;
@@ -35,6 +36,7 @@ pub(in crate::commands) enum Copy {
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Send {
     /// The key, tz1... to tz3...
+    #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
     /// Fingerprint that `quorate key copy request` printed on the other node
     #[arg(long)]
@@ -46,6 +48,7 @@ pub(in crate::commands) struct Send {
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Receive {
     /// The key, tz1... to tz3...
+    #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
     #[command(flatten)]
     name: Name,
@@ -59,6 +62,7 @@ pub(in crate::commands) struct Receive {
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Lock {
     /// The key, tz1... to tz3...
+    #[arg(value_parser = key_hash)]
     key: PublicKeyHash,
     #[command(flatten)]
     keystore: KeystoreArg,

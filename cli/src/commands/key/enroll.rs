@@ -9,6 +9,7 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, KeyRole, SignatureMode};
+use tezos::printed::shell;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
 use super::super::args::{KeyRef, PolicyArgs};
@@ -158,7 +159,7 @@ impl Args {
                 output::note(&format!(
                     "WARNING: the old signer has authorized keys, but here everybody who reaches a node could ask for \
                      signatures; add `--authorized-keys-file {}`",
-                    file.display()
+                    shell(file)
                 ));
             }
         }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use node::input::{self, EXPORT_BYTES_MAX};
+use tezos::printed::shell;
 use tezos::{ChainId, Kind};
 
 use crate::migrate::all;
@@ -53,7 +54,7 @@ impl SignerFile {
             Err(_) => "in the future, by this machine's clock".to_owned(),
         };
         let touch = match now < self.changed {
-            true => format!("run `touch {name}`, "),
+            true => format!("run `touch {}`, ", shell(name)),
             false => String::new(),
         };
         Err(format!(

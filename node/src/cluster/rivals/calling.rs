@@ -14,6 +14,7 @@ use rules::command::OperatorCommand;
 use rules::lost_cluster::{LostCluster, ORDERS_MAX, Orders};
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
+use rules::names::Address;
 use rules::policy::StopRequest;
 use rules::state::NodeStatus;
 use tokio::task::{AbortHandle, JoinSet};
@@ -41,7 +42,7 @@ async fn call_all(cluster: &Cluster) {
     let mut tick = interval(inner.times.hello_interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut tasks, mut seen) = (JoinSet::new(), BTreeMap::new());
-    let mut calls = BTreeMap::<String, AbortHandle>::new();
+    let mut calls = BTreeMap::<Address, AbortHandle>::new();
     loop {
         tick.tick().await;
         while tasks.try_join_next().is_some() {}
@@ -110,7 +111,7 @@ impl Cluster {
 
 impl Inner {
     /// Returns the addresses to call.
-    fn addresses(&self) -> BTreeSet<String> {
+    fn addresses(&self) -> BTreeSet<Address> {
         let (members, answering) = (self.view.borrow().members.clone(), self.peers.addresses());
         let (mut all, mut taken) = (BTreeSet::new(), BTreeSet::from([self.address.clone()]));
         let retired = self.with_side(|side| {
@@ -182,7 +183,7 @@ impl Inner {
     }
 
     /// Calls an address once a second, or twice if a lost node is missing there.
-    pub(super) async fn keep_calling(self: Arc<Self>, address: String) {
+    pub(super) async fn keep_calling(self: Arc<Self>, address: Address) {
         loop {
             let missing = self.with_side(|side| {
                 let mut nodes = side.lost_clusters().flat_map(|(_, lost)| lost.missing());
@@ -193,7 +194,7 @@ impl Inner {
         }
     }
 
-    async fn exchange_cards(self: &Arc<Self>, address: &str, missing: Option<Fingerprint>) -> Option<()> {
+    async fn exchange_cards(self: &Arc<Self>, address: &Address, missing: Option<Fingerprint>) -> Option<()> {
         let body = codec::encode(&self.card().await).ok()?;
         let hear = async |key, card| {
             let address = address.to_owned();
@@ -241,9 +242,8 @@ impl Inner {
         }
         let mut card = read(&request.message.body)?;
         // An operator may have to block the sender, so its own word does not count.
-        let port = card.address.rsplit(':').next().and_then(|port| port.parse().ok());
-        if let Some((ip, port)) = ip.zip(port) {
-            card.address = SocketAddr::new(ip.to_canonical(), port).to_string();
+        if let Some(ip) = ip {
+            card.address = SocketAddr::new(ip.to_canonical(), card.address.port()).into();
         }
         self.hear(key, card).await;
         codec::encode(&self.card().await).map_err(not_handled)
@@ -256,7 +256,7 @@ fn read(body: &[u8]) -> Result<Card, CallError> {
 }
 
 /// Returns the key of any node that listens at an address, and its card unless it runs an earlier version.
-pub async fn card_at(address: &str) -> Option<(Fingerprint, Option<Card>)> {
+pub async fn card_at(address: &Address) -> Option<(Fingerprint, Option<Card>)> {
     let nobody = Card { address: address.to_owned(), ..Card::default() };
     let body = codec::encode(&nobody).ok()?;
     let (key, answer) = tls_transport::call_as_nobody(address, RequestKind::Card, body).await?;

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rules::lost_cluster::Orders;
 use rules::member::{Fingerprint, Member};
+use rules::names::Address;
 use rules::state::{Chains, EnrolledKey, State};
 use serde::{Deserialize, Serialize};
 use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Signature};
-
-use crate::config::is_host_and_port;
 
 /// The maximum number of members, and of stop orders, on a card.
 pub(super) const NODES_MAX: usize = 32;
@@ -17,7 +16,7 @@ pub(super) const NODES_MAX: usize = 32;
 /// The maximum number of claims on a card.
 pub(super) const CLAIMS_MAX: usize = 2048;
 
-/// The maximum length of an address, and of an attestation.
+/// The maximum length of an attestation.
 const LENGTH_MAX: usize = 300;
 
 /// What a node says of its cluster. Only the signatures on it prove anything.
@@ -26,7 +25,8 @@ pub struct Card {
     /// The id of the cluster; `None` if the node is in none.
     pub cluster: Option<[u8; 16]>,
     /// `host:port` of its peer port.
-    pub address: String,
+    #[serde(deserialize_with = "Address::stored")]
+    pub address: Address,
     /// The members, at their present addresses.
     pub members: BTreeMap<u64, Member>,
     /// The voters that it reaches, with itself. Empty unless they are a majority.
@@ -75,7 +75,7 @@ impl Card {
         let members = self.members.values().map(|member| &member.address);
         let mut addresses = members.chain([&self.address]);
         let counts = [self.members.len(), self.majority.len(), self.stopped.len(), self.orders.len()];
-        addresses.all(|address| address.len() <= LENGTH_MAX && is_host_and_port(address))
+        addresses.all(|address| address.is_specific() && *address != Address::default())
             && counts.iter().all(|count| *count <= NODES_MAX)
             && self.claims.len() <= CLAIMS_MAX
     }

@@ -198,6 +198,6 @@ mod tests {
         }
         assert_eq!(minutes, 43_200);
         let address = "10.0.0.2:7101".to_owned();
-        assert!(memory.is_called(&Member { address, ..node }));
+        assert!(memory.is_called(&Member { address: address.parse().unwrap(), ..node }));
     }
 }

@@ -25,6 +25,7 @@ use rules::command::Refusal;
 use rules::lost_cluster::Orders;
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
+use rules::names::Address;
 use rules::state::State;
 use serde::{Deserialize, Serialize};
 use status::{Rival, Verdict};
@@ -284,7 +285,7 @@ impl Cluster {
     }
 
     /// Returns the signatures on cards that may prove another signer, with the address of each sender.
-    pub(crate) fn proofs(&self) -> Vec<(String, LastSigned)> {
+    pub(crate) fn proofs(&self) -> Vec<(Address, LastSigned)> {
         self.0.with_cards(|side, cards| {
             let proofs = cards.iter().flat_map(|met| {
                 let Met { sender, card } = &**met;

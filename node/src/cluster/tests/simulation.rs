@@ -132,7 +132,7 @@ impl World {
             pending::<()>().await;
         }
         sleep(DELAY).await;
-        let port = lock(&self.ports).get(&to.address).cloned()?;
+        let port = lock(&self.ports).get(&*to.address).cloned()?;
         let kind = request.kind;
         let id = port.pins.node(&key).filter(|_| port.key == to.fingerprint && self.connected(from, port.node))?;
         let handling = port.service.handle(Peer { id, key }, request);
@@ -192,7 +192,7 @@ impl Transport for End {
     }
 
     fn is_refused<'a>(&'a self, member: &'a Address) -> BoxFuture<'a, bool> {
-        let is_known = lock(&self.world.ports).contains_key(&member.address);
+        let is_known = lock(&self.world.ports).contains_key(&*member.address);
         let is_cut = lock(&self.world.cut).contains(&self.node);
         Box::pin(async move { !is_known && !is_cut })
     }
@@ -234,7 +234,7 @@ impl Node {
             snapshots: Snapshots::default(),
             clock: Arc::new(move || Duration::from_secs(clock.fetch_add(1, Ordering::Relaxed))),
             audit: None,
-            address: address(node),
+            address: address(node).parse().unwrap(),
         };
         let cluster = process.run(Cluster::start(setup)).await.unwrap();
         Self { process, disk, cluster }

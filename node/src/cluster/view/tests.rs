@@ -29,7 +29,7 @@ fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
     table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
-    table.record_exchange(2, String::new(), PeerTrust::Trusted, Duration::ZERO);
+    table.record_exchange(2, "0:1".parse().unwrap(), PeerTrust::Trusted, Duration::ZERO);
     table.all().remove(&2).unwrap()
 }
 

@@ -28,7 +28,7 @@ fn errors(text: &str) -> Vec<String> {
 fn a_minimal_file_gets_the_defaults() {
     let config = parse(GOOD).unwrap();
     assert_eq!(config.data_dir, PathBuf::from("/var/lib/quorate"));
-    assert_eq!(config.peers_address, "n1:7101");
+    assert_eq!(&*config.peers_address, "n1:7101");
     assert_eq!(config.peers_listen.to_string(), "0.0.0.0:7101");
     assert_eq!(config.signer.listen.to_string(), "127.0.0.1:6732");
     assert_eq!(config.ops_listen.to_string(), "127.0.0.1:7201");
@@ -180,7 +180,7 @@ fn the_peer_address_is_required_if_listen_has_no_host() {
     assert_eq!(errors("data_dir = \"/d\"\n"), ["0 peers.address"]);
     assert_eq!(errors("data_dir = \"/d\"\n[peers]\nlisten = \"10.0.0.1:0\"\n"), ["2 peers.address"]);
     let config = parse("data_dir = \"/d\"\n[peers]\nlisten = \"10.0.0.1:7\"\n").unwrap();
-    assert_eq!(config.peers_address, "10.0.0.1:7");
+    assert_eq!(&*config.peers_address, "10.0.0.1:7");
     for wrong in ["n1", "n1:", "n1:0", ":7101", "n1:7101#x", "a@b:1"] {
         let text = format!("data_dir = \"/d\"\n[peers]\naddress = \"{wrong}\"\n");
         assert_eq!(errors(&text), ["3 peers.address"], "{wrong}");

@@ -1,4 +1,4 @@
-//! The code of an invitation: 80 random bits in four parts, each with a check character.
+//! The code of an invitation, which is also the form of generated passwords: 80 random bits in four parts, each with a check character.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,6 +12,20 @@ const DIGITS: &str = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 /// The code of an invitation.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Code([[u8; 4]; 4]);
+
+/// Why a text is no code. It never repeats the text, which may be a password.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum CodeError {
+    /// The check character of this part does not fit.
+    #[error("has a typing error in part {0} of 4")]
+    Part(u8),
+    /// Its end is missing.
+    #[error("has 4 parts of 5 characters, and its end is missing")]
+    Short,
+    /// More follows.
+    #[error("has 4 parts of 5 characters, and this is longer")]
+    Long,
+}
 
 impl Code {
     /// Creates a new code.
@@ -51,9 +65,9 @@ impl fmt::Debug for Code {
 }
 
 impl FromStr for Code {
-    type Err = String;
+    type Err = CodeError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, CodeError> {
         let typed: Vec<char> = text.to_uppercase().chars().filter(|c| c.is_alphanumeric()).collect();
         let (parts, rest) = typed.as_chunks::<5>();
         let mut code = [[0; 4]; 4];
@@ -65,16 +79,13 @@ impl FromStr for Code {
             };
             *digits = match part.map(value) {
                 [Some(a), Some(b), Some(c), Some(d), Some(sum)] if check(number, [a, b, c, d]) == sum => [a, b, c, d],
-                _ => {
-                    let part = String::from_iter(part);
-                    return Err(format!("there is a typing error in part {number} of the code, {part}."));
-                }
+                _ => return Err(CodeError::Part(number)),
             };
         }
         match (parts.len(), rest) {
             (4, []) => Ok(Self(code)),
-            (..4, _) => Err("the code has 4 parts, and this is not all of it. Copy the whole line.".to_owned()),
-            _ => Err("the code has 4 parts, and this is longer. Copy only the line.".to_owned()),
+            (..4, _) => Err(CodeError::Short),
+            _ => Err(CodeError::Long),
         }
     }
 }

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use rules::member::Member;
+use rules::names::{Address, NodeName, Version};
 use serde::{Deserialize, Serialize};
-use status::words::short;
 use tezos::PublicKeyHash;
 
-pub use self::code::Code;
+pub use self::code::{Code, CodeError};
+use crate::config::HeartbeatUrl;
+use crate::octez_node::OctezNode;
 
 /// An invitation, as its node stores it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -35,7 +37,7 @@ pub struct Invitation {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Guest {
     /// Its name.
-    pub name: String,
+    pub name: NodeName,
     /// Its address and its key.
     pub member: Member,
 }
@@ -46,23 +48,23 @@ pub enum Visit {
     /// Before it has written anything.
     Ask {
         /// `host:port` of its peer port.
-        address: String,
+        address: Address,
         /// The name that it would like to have.
-        name: Option<String>,
+        name: Option<NodeName>,
     },
     /// When its node runs.
     Arrive(Guest),
 }
 
 /// The answer to a [`Visit`]. Its only secret is the URL for heartbeats.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, Serialize)]
 pub struct Welcome {
     /// The name of the inviting node.
-    pub host: String,
+    pub host: NodeName,
     /// The name of the guest.
-    pub name: String,
+    pub name: NodeName,
     /// The version of the inviting node.
-    pub version: String,
+    pub version: Version,
     /// Its clock, in seconds since 1970.
     pub now_s: u64,
     /// The nodes of its cluster.
@@ -74,7 +76,7 @@ pub struct Welcome {
     /// Whether the operator has said yes.
     pub is_confirmed: bool,
     /// The setting `octez_node` for the guest.
-    pub octez_node: Option<String>,
+    pub octez_node: Option<OctezNode>,
     /// Whether the inviting node has an `octez_node` that may contain a secret.
     #[serde(default)]
     pub has_secret_octez_node: bool,
@@ -82,7 +84,7 @@ pub struct Welcome {
     #[serde(default)]
     pub times: BTreeMap<String, u64>,
     /// The setting `heartbeat_url` for the guest.
-    pub heartbeat_url: Option<String>,
+    pub heartbeat_url: Option<HeartbeatUrl>,
     /// The [marks](crate::config::Config::common_settings) of what must be the same on all nodes.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
@@ -93,6 +95,19 @@ pub struct Welcome {
     /// Whether it has a share of a key, which it never sends.
     #[serde(default)]
     pub has_shares: bool,
+}
+
+/// Why a [`Visit`] gets no [`Welcome`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(untagged)]
+pub enum Refusal {
+    /// What is wrong, in words.
+    Text(String),
+    /// The guest writes the advice itself, because it has a command for root.
+    Unreachable {
+        /// Why the inviting node cannot connect to the guest.
+        unreachable: String,
+    },
 }
 
 impl Invitation {
@@ -113,7 +128,7 @@ impl Invitation {
         if self.missing() == 0 {
             let here: Vec<_> = self.guests.iter().map(Guest::describe).collect();
             return Err(format!(
-                "all places are taken, by {}.\nIf you do not know one of them, answer no on the first machine.",
+                "all places are taken, by {}. If you do not know one of them, answer no on the first machine.",
                 here.join(" and ")
             ));
         }
@@ -129,14 +144,13 @@ impl Invitation {
 impl Guest {
     /// Returns its name and its address.
     pub fn describe(&self) -> String {
-        format!("{} at {}", self.name, short(&self.member.address))
+        format!("{} at {}", self.name, self.member.address.short())
     }
 }
 
 /// Says that the machine `who` at `from` cannot reach a port of another.
-pub fn firewall(who: &str, from: &str, to: &str, why: &str) -> String {
-    let host = |address: &str| address.rsplit_once(':').map_or(address, |(host, _)| host).replace(['[', ']'], "");
-    let (from, port, to) = (host(from), to.rsplit(':').next().unwrap_or_default(), host(to));
+pub fn firewall(who: &str, from: &Address, (to, port): (&Address, u16), why: &str) -> String {
+    let (from, to) = (from.bare_host(), to.bare_host());
     let why = why.split(" (os error").next().unwrap_or(why);
     format!(
         "{to} does not answer on port {port}: {why}.\nIs Quorate running there? Does its firewall let {who} in? On {to}:\n\n    \

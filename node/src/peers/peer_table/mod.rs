@@ -24,6 +24,7 @@ use raft_store::data_dir::PeerRecords;
 use raft_store::hello::{Boot, Hello};
 use raft_store::types::{LogId, Vote};
 use rules::member::Member;
+use rules::names::Address;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -243,14 +244,14 @@ impl PeerTable {
     }
 
     /// Returns where to call a peer: where it answered the last hello, or the address that it reported.
-    pub(super) fn address(&self, peer: u64) -> Option<String> {
+    pub(super) fn address(&self, peer: u64) -> Option<Address> {
         let peers = self.0.peers.lock();
         let answered = peers.get(&peer).and_then(|state| state.address.clone());
         answered.or_else(|| self.0.records.address(peer))
     }
 
     /// Returns where this node reaches its peers.
-    pub fn addresses(&self) -> BTreeMap<u64, String> {
+    pub fn addresses(&self) -> BTreeMap<u64, Address> {
         let peers = self.0.peers.lock();
         let known = peers
             .iter()
@@ -262,7 +263,7 @@ impl PeerTable {
     /// Returns where a peer may be: where it answered last, the address that it reported or that an
     /// operator set, the one in the membership, and those where other peers reach it.
     #[must_use]
-    pub fn possible_addresses(&self, peer: u64, member: &Member) -> Vec<String> {
+    pub fn possible_addresses(&self, peer: u64, member: &Member) -> Vec<Address> {
         let mut possible = Vec::from_iter(self.address(peer));
         let peers = self.0.peers.lock();
         let others =
@@ -279,7 +280,7 @@ impl PeerTable {
 
     /// Records that a peer answered a hello at `address`, and whether it trusts this node. Returns whether
     /// it is back: the two boots trust each other, and did not before.
-    pub fn record_exchange(&self, peer: u64, address: String, trust: PeerTrust, round_trip: Duration) -> bool {
+    pub fn record_exchange(&self, peer: u64, address: Address, trust: PeerTrust, round_trip: Duration) -> bool {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
         state.record_round_trip(round_trip);

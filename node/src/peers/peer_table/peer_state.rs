@@ -8,6 +8,7 @@ use raft_store::codec;
 use raft_store::hello::{Boot, Hello};
 use raft_store::types::{LogId, Vote};
 use rules::mutant::{self, Mutant};
+use rules::names::Address;
 use tokio::time::Instant;
 
 use super::silence::Silence;
@@ -38,7 +39,7 @@ pub struct PeerState {
     /// How long the last exchanges of hellos took, the newest first.
     pub round_trips: VecDeque<Duration>,
     /// Where the peer answered the last one.
-    pub(super) address: Option<String>,
+    pub(super) address: Option<Address>,
     /// Why the last call to the peer failed.
     pub call_error: Option<String>,
     /// The last entry that the peer acknowledged to this leader, and the leader's vote.

@@ -6,6 +6,7 @@ use raft_store::replica::CommitError;
 use serde::{Deserialize, Serialize};
 use status::Reason;
 use tezos::PublicKeyHash;
+use tezos::printed::read_line;
 
 use crate::admission::AdmissionError;
 
@@ -39,6 +40,7 @@ pub enum Failed {
     #[error("this node has stopped: {reason}; use another node")]
     Stopped {
         /// Why.
+        #[serde(deserialize_with = "read_line")]
         reason: String,
     },
     /// The leader cannot sign with this key.
@@ -52,6 +54,7 @@ pub enum Failed {
         /// The leader.
         node: u64,
         /// Why not; never a secret.
+        #[serde(deserialize_with = "read_line")]
         reason: String,
         /// Whether the same request may soon succeed: a node that can sign is about to become the
         /// leader, or the token of this one may be restarting.
@@ -79,12 +82,14 @@ pub enum Failed {
     #[error("internal error in {place}, so it is unknown whether the message was signed; it is safe to send it again")]
     Internal {
         /// Where.
+        #[serde(deserialize_with = "read_line")]
         place: String,
     },
     /// Another cluster may sign the same levels.
     #[error("{reason}")]
     LostClusterSigns {
         /// Which nodes, and what to do.
+        #[serde(deserialize_with = "read_line")]
         reason: String,
     },
 }

@@ -44,7 +44,7 @@ fn with_quiet_openraft(level: Targets) -> Targets {
 
 /// Sets up logging for this process. Dropping the result writes the lines in the queue.
 pub(crate) fn init(log: Log) -> std::io::Result<Writer> {
-    let writer = Writer::start(std::io::stderr())?;
+    let writer = Writer::start(std::io::stderr(), log.format == LogFormat::Json)?;
     let lines = fmt::layer().with_writer(writer.queue()).with_ansi(false);
     let lines = match log.format {
         LogFormat::Text => lines.boxed(),

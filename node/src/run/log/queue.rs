@@ -22,6 +22,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
+    /// JSON has its own escapes.
+    is_json: bool,
 }
 
 #[derive(Debug, Default)]
@@ -38,8 +40,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn start(out: impl Write + Send + 'static) -> io::Result<Self> {
-        let queue = Arc::<Queue>::default();
+    pub(super) fn start(out: impl Write + Send + 'static, is_json: bool) -> io::Result<Self> {
+        let queue = Arc::new(Queue { is_json, ..Queue::default() });
         let shared = Arc::clone(&queue);
         let thread = thread::Builder::new().name("log".to_owned());
         thread.spawn(move || shared.write_to(out))?;
@@ -53,7 +55,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        let Queue { state, changed } = &*self.queue;
+        let Queue { state, changed, .. } = &*self.queue;
         let mut state = state.lock();
         state.is_closed = true;
         changed.notify_all();
@@ -82,13 +84,18 @@ impl Queue {
 }
 
 impl Write for &Queue {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+    /// Takes one event. Whatever its fields have, it stays one visible line.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = event.strip_suffix(b"\n").unwrap_or(event);
+        let is_plain = self.is_json || text.iter().all(|byte| (b' '..=b'~').contains(byte));
+        let cleaned = (!is_plain).then(|| tezos::printed::line(&String::from_utf8_lossy(text)));
         let mut state = self.state.lock();
         if state.lines.len() < BYTES_MAX {
-            state.lines.extend_from_slice(line);
+            state.lines.extend_from_slice(cleaned.as_ref().map_or(text, String::as_bytes));
+            state.lines.push(b'\n');
             self.changed.notify_all();
         }
-        Ok(line.len())
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -105,7 +112,7 @@ mod tests {
     #[test]
     fn a_reader_that_hangs_loses_whole_lines_and_blocks_nobody() {
         let (mut reader, out) = io::pipe().unwrap();
-        let writer = Writer::start(out).unwrap();
+        let writer = Writer::start(out, false).unwrap();
         let line = format!("{}\n", "x".repeat(999));
         for _ in 0..10_000 {
             (&*writer.queue()).write_all(line.as_bytes()).unwrap();

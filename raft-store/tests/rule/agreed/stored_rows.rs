@@ -80,7 +80,7 @@ fn the_bytes_of_a_row_never_change_r34() {
         Action::Advance(block(level_round(5, 0), message(1))),
         with_signature,
     ]);
-    let node = Member { address: "n1:7101".to_owned(), fingerprint: Fingerprint([1; 32]) };
+    let node = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([1; 32]) };
     let nodes = std::collections::BTreeMap::from([(1, node)]);
     let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
     let first_node = Entry { log_id: at(4), payload: EntryPayload::Membership(membership) };

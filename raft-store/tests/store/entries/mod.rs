@@ -29,11 +29,14 @@ pub(crate) fn entry(term: u64, index: u64) -> Entry {
     Entry::new(id(term, index), EntryPayload::Normal(Proposal { at_s: index, action }))
 }
 
+const MEMBER_BYTES: usize = 256;
+
 /// Returns an entry with more than this number of bytes. A few megabytes make RocksDB start a new
 /// write-ahead log.
 pub(crate) fn large_entry(term: u64, index: u64, bytes: usize) -> Entry {
-    let member = Member { address: "x".repeat(bytes), ..Member::default() };
-    let membership = Membership::new(vec![[index].into()], BTreeMap::from([(index, member)]));
+    let member = Member { address: format!("{}:1", "x".repeat(MEMBER_BYTES - 36)).parse().unwrap(), ..Member::default() };
+    let members = (index..).take(bytes.div_ceil(MEMBER_BYTES).max(1)).map(|id| (id, member.clone()));
+    let membership = Membership::new(vec![[index].into()], members.collect::<BTreeMap<_, _>>());
     Entry::new(id(term, index), EntryPayload::Membership(membership.unwrap()))
 }
 
@@ -86,7 +89,7 @@ pub(crate) async fn indexes(log: &mut Log) -> Vec<u64> {
     for found in &entries {
         let (term, index) = (found.log_id.leader_id.term, found.log_id.index);
         let written = match &found.payload {
-            EntryPayload::Membership(large) => large_entry(term, index, large.get_node(&index).unwrap().address.len()),
+            EntryPayload::Membership(large) => large_entry(term, index, large.nodes().count() * MEMBER_BYTES),
             EntryPayload::Blank | EntryPayload::Normal(_) => entry(term, index),
         };
         assert!(found.payload == written.payload, "entry {index}");

@@ -16,7 +16,7 @@ fn level(level: u32) -> Level {
 }
 
 fn member(node: u8) -> Member {
-    Member { address: format!("10.0.0.{node}:7101"), fingerprint: Fingerprint([node; 32]) }
+    Member { address: format!("10.0.0.{node}:7101").parse().unwrap(), fingerprint: Fingerprint([node; 32]) }
 }
 
 fn attestation(at: u32, content: u8) -> Vec<u8> {
@@ -251,9 +251,10 @@ fn a_card_with_foreign_text_is_not_valid() {
     let card = One::new(OURS, &key, 10).card();
     assert!(card.is_valid());
     for address in ["", "a\nb:1", "$(x):1", "\u{1b}[2J:1", "`x`:1"] {
+        let stored: Member = raft_store::codec::decode(&raft_store::codec::encode(&(address, [0_u8; 32])).unwrap()).unwrap();
         let (mut own, mut of_member) = (card.clone(), card.clone());
-        own.address = address.to_owned();
-        of_member.members.get_mut(&1).unwrap().address = address.to_owned();
+        own.address = stored.address.clone();
+        of_member.members.insert(1, stored);
         assert!(!own.is_valid() && !of_member.is_valid(), "{address:?}");
     }
 }

@@ -32,7 +32,7 @@ pub(super) async fn start_on(data_dir: DataDir, listener: TcpListener) -> Result
         snapshots: Snapshots::default(),
         clock: Arc::new(|| Duration::from_secs(CLOCK.fetch_add(1, Ordering::Relaxed))),
         audit: None,
-        address,
+        address: address.parse().unwrap(),
     })
     .await
 }
