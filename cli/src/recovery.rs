@@ -117,8 +117,12 @@ impl OldCluster {
     }
 
     /// Adds a key of an export. A later export replaces the policy, but the highest level counts.
-    fn add(&mut self, key: ExportedKey) {
+    fn add(&mut self, mut key: ExportedKey) {
         let hash = key.public_key_hash;
+        if let Some(earlier) = self.keys.remove(&hash).filter(|earlier| earlier.shared) {
+            key.shared = true;
+            key.splits.get_or_insert_default().merge(earlier.splits.unwrap_or_default(), &key.public_key);
+        }
         let watermarks = key.enrolled.watermarks.iter();
         let mut levels: Vec<_> = watermarks.map(|watermark| (watermark.chain, watermark.level)).collect();
         for (chain, level) in &levels {
@@ -139,6 +143,11 @@ impl OldCluster {
     pub(crate) fn enabled(&self) -> Vec<PublicKeyHash> {
         let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
         enabled.map(|(hash, _)| *hash).collect()
+    }
+
+    /// Returns the keys that were enabled and shared.
+    pub(crate) fn shared(&self) -> impl Iterator<Item = &ExportedKey> {
+        self.keys.values().filter(|key| key.shared && key.enrolled.enabled)
     }
 
     /// Returns the highest level that a key may have signed on each chain.

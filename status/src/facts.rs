@@ -51,6 +51,8 @@ pub struct Facts {
     pub bootstrap_on: Vec<Address>,
     /// Why the leader would not see another signer.
     pub not_watched: Option<String>,
+    /// The keys that this node or another member knows as shared.
+    pub shared_keys: BTreeSet<PublicKeyHash>,
     /// Whether this node has just started, and not all others have accepted it yet.
     #[serde(skip)]
     pub is_connecting: bool,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use rules::names::NodeName;
 use serde::{Deserialize, Serialize};
-use tezos::{Kind, Level, PublicKeyHash};
+use tezos::{Kind, Level, PublicKey, PublicKeyHash, SplitNumber};
 
 use crate::Reason;
 use crate::words::duration;
@@ -35,6 +35,14 @@ pub struct Note {
     pub trips_ms: BTreeMap<u64, u64>,
     /// The peers to which all of the last round trips took too long.
     pub far: BTreeSet<u64>,
+    /// The keys that it knows as shared, each with its newest split.
+    pub shared: BTreeMap<PublicKeyHash, Option<SplitNumber>>,
+    /// If any key is shared: some of the keys that it can sign with alone.
+    pub whole_keys: Vec<PublicKeyHash>,
+    /// The keys of which it lacks the newest share.
+    pub retired: Vec<PublicKeyHash>,
+    /// Each shared key with a request key that its share signs for, although the key does not authorize it.
+    pub extra_bakers: Vec<(PublicKeyHash, PublicKey)>,
 }
 
 /// What a part of a node reports.

@@ -125,6 +125,9 @@ pub struct OldNode {
     pub fingerprint: Fingerprint,
     /// Why it does not stop although it runs; `None` if no node was found at its address.
     pub runs: Option<String>,
+    /// Whether this cluster cannot order it to stop, because all its keys are shared.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_no_order: bool,
 }
 
 impl OldNode {
@@ -156,6 +159,7 @@ impl OldNode {
             address: member.address,
             fingerprint: member.fingerprint,
             runs: None,
+            has_no_order: false,
         }
     }
 
@@ -174,7 +178,10 @@ impl OldNode {
             Some(reason) => problem(format!("runs at {address} and does not stop ({reason})"))
                 .next("It signs too and you get slashed, unless you switch it off now."),
             None => problem(format!("may return at {address}, and is looked for there")).run(
-                "Let it reach this cluster, which stops it permanently. If its disk is destroyed, run",
+                match self.has_no_order {
+                    true => "Keep it off: with only shared keys, this cluster cannot stop it. Erase its disk, then run",
+                    false => "Let it reach this cluster, which stops it permanently. If its disk is destroyed, run",
+                },
                 format!("quorate cluster forget {}", shell(&**address)),
             ),
         }

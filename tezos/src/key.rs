@@ -11,7 +11,7 @@ pub use encrypted::{DecryptError, EncryptedSecretKey};
 pub use hash::PublicKeyHash;
 pub use public::{PublicKey, Verified, VerifyError};
 pub use secret::{RandomnessError, SecretKey};
-pub use sharing::{Sharing, SharingError};
+pub use sharing::{Sharing, SharingError, SplitNumber};
 
 /// The domain separation tag of BLS signatures in the proof-of-possession scheme (Octez,
 /// `bls12_381_signature.ml`, `MinPk.Pop`).

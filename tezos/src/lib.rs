@@ -28,7 +28,7 @@ pub use error::ParseError;
 pub use hash::Digest;
 pub use key::{
     DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, RandomnessError, SecretKey, Sharing, SharingError,
-    Verified, VerifyError,
+    SplitNumber, Verified, VerifyError,
 };
 pub use level_round::{Level, LevelRound, Round};
 pub use message::{Ballot, Kind, OperationName};

@@ -117,6 +117,7 @@ impl TestKey {
         let mut shares = BTreeMap::new();
         for (holder, secret) in secrets {
             let share = ShareFile {
+                split: None,
                 sharing: sharing.clone(),
                 holder,
                 possession: proof.clone(),

@@ -7,7 +7,6 @@ use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use rules::names::Address;
 use node::api::SignerService;
 use node::cluster::{Cluster, MemberSpec};
 use node::config::Times;
@@ -16,6 +15,7 @@ use parking_lot::Mutex;
 use raft_store::identity::NodeKey;
 use raft_store::memory::MemoryDisk;
 use raft_store::runtime;
+use rules::names::Address;
 use tokio::time::sleep;
 
 use self::ending::EXIT_IO;

@@ -9,13 +9,13 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rules::names::Address;
 use checker::history::Event;
 use cli::dev::message::consensus;
 use cli::recovery::{FirstLevels, MARGIN, OldCluster, export_disk};
 use node::admin::WatermarkExport;
 use raft_store::identity::ClusterState;
 use rules::command::OperatorCommand;
+use rules::names::Address;
 use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::sleep;
 

@@ -4,7 +4,6 @@ use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rules::names::Address;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use node::peers::pins::PinSet;
@@ -13,6 +12,7 @@ use node::peers::transport::{
 };
 use raft_store::codec::MAX_FRAME;
 use rules::member::{Fingerprint, Member};
+use rules::names::Address;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

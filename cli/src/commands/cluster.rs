@@ -3,6 +3,7 @@
 pub(super) mod change;
 mod forget;
 pub(super) mod recover;
+mod recover_shared;
 
 use std::path::Path;
 

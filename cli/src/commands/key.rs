@@ -4,21 +4,24 @@ pub(super) mod apply;
 pub(super) mod change;
 pub(super) mod check;
 mod copy;
+mod delete;
 pub(super) mod enroll;
 mod imported;
 mod keystore;
 mod list;
 pub(super) mod old_signer;
+mod passwords;
 mod seal;
 mod secret;
 pub(super) mod secret_input;
-mod secret_text;
+pub(super) mod secret_text;
 mod share_import;
 mod shares;
 pub(super) mod signer_files;
 pub(super) mod silence;
 mod split;
 mod token;
+mod whole_key;
 
 use std::path::Path;
 
@@ -48,10 +51,14 @@ pub(super) enum Command {
     Generate(secret::Generate),
     /// Split a tz4 key into one share for each node, on an offline computer (experimental)
     Split(split::Split),
-    /// Import a secret key from octez-signer, or the share of this node, from a file or standard input
+    /// Import a secret key from octez-signer, or the shares of this node, from a file or standard input
     Import(secret::Import),
     /// Store a secret key or a share on disk, encrypted by this node's HSM
     Seal(seal::Seal),
+    /// Set whose requests the shares on this node sign. Run it on each node
+    Trust(share_import::Trust),
+    /// Delete whole secret keys from this node
+    Delete(delete::Delete),
     /// Copy a key from one node's HSM to another
     #[command(subcommand)]
     Copy(copy::Copy),
@@ -87,11 +94,9 @@ pub(super) enum Command {
 impl Command {
     /// Opens the files that only the user who typed the command may be able to read.
     pub(super) fn open_files(&mut self) -> Result<(), ExitError> {
-        if let Self::Import(args) = self {
-            args.secret.open()?;
-        }
-        if let Self::Seal(args) = self {
-            args.secret.open()?;
+        if let Self::Import(secret::Import { secret, .. }) | Self::Seal(seal::Seal { secret, .. }) = self {
+            secret.open()?;
+            secret.file().into_iter().for_each(whole_key::warn_if_near);
         }
         Ok(())
     }
@@ -109,6 +114,8 @@ impl Command {
             Self::Split(args) => args.run(),
             Self::Import(args) => args.run(file),
             Self::Seal(args) => args.run(file),
+            Self::Trust(args) => args.run(file),
+            Self::Delete(args) => args.run(file),
             Self::Copy(command) => command.run(file),
             Self::Check(args) => check::run(file, args.json),
             Self::Reload => {

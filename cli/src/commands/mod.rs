@@ -22,11 +22,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use node::config::CONFIG;
-use node::config::{Config, KeystoreConfig};
+use node::config::{CONFIG, Config};
 use node::exit::{Exit, ExitError};
 use node::http::tls::Certificate;
 use node::keys::share_file;
+use node::keys::shared_keys::SharedKeys;
 use node::run::audit::AuditFile;
 use node::{input, keys, run};
 
@@ -141,6 +141,7 @@ pub fn main() -> ExitCode {
         Command::PackageFiles { dir } => package_files::write(&dir),
         Command::Status(args) => status::run(&cli.config, false, args.json),
     };
+    output::finish();
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -163,8 +164,8 @@ fn node(file: &Path) -> Result<(), ExitError> {
 }
 
 fn key(file: &Path, mut command: key::Command) -> Result<(), ExitError> {
-    use key::Command::{Copy, Generate, Import, Seal};
-    if matches!(command, Copy(_) | Generate(_) | Import(_) | Seal(_)) {
+    use key::Command::{Copy, Delete, Generate, Import, Seal, Trust};
+    if matches!(command, Copy(_) | Delete(_) | Generate(_) | Import(_) | Seal(_) | Trust(_)) {
         let config = Config::load(file)?;
         command.open_files()?;
         // No core dump may have a credential.
@@ -188,10 +189,10 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
         let (_, ending) = Certificate::open(tls)?.ending();
         ending.iter().for_each(|fault| output::note(&fault.to_string()));
     }
-    let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let mut shares = dirs.flat_map(share_file::read_all).flatten();
-    if config.signer.bakers.is_empty() && shares.next().is_some() {
-        return Err(ExitError::new(Exit::Config, keys::NO_BAKERS));
+    for (_, share) in share_file::stored(&config.keystores) {
+        if SharedKeys::load(&config)?.bakers(&share.key(), &config.signer.bakers).is_empty() {
+            return Err(ExitError::new(Exit::Config, keys::no_bakers(&share.key())));
+        }
     }
     if let Some(path) = &config.audit_file {
         AuditFile::check(path)?;

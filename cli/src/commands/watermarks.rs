@@ -1,14 +1,14 @@
 //! `quorate watermarks`: exports high watermarks, as a backup or for octez-signer, and raises them.
 
 use std::collections::BTreeMap;
-use std::panic::resume_unwind;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, thread};
 
 use crate::commands::args::key_hash;
 use clap::{Subcommand, ValueEnum};
 use node::admin::WatermarkExport;
 use node::exit::{Exit, ExitError};
+use node::keys::shared_keys::SharedKeys;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
 use rules::command::OperatorCommand;
@@ -88,11 +88,10 @@ impl Command {
 fn export_disk(data_dir: &Path) -> Result<WatermarkExport, ExitError> {
     let export = || {
         user::become_owner_of(data_dir)?;
-        let data_dir = DataDir::open(data_dir, None)?;
-        recovery::export_disk(&data_dir)
+        let export = recovery::export_disk(&DataDir::open(data_dir, None)?)?;
+        Ok(export.with_shared(&SharedKeys::of_disk(data_dir)?, &[].into()))
     };
-    let exported = thread::scope(|scope| scope.spawn(export).join());
-    exported.unwrap_or_else(|panic| resume_unwind(panic))
+    user::on_own_thread(export)
 }
 
 impl Export {
@@ -185,6 +184,7 @@ fn write_octez_files(export: &WatermarkExport, dir: &Path) -> Result<(), ExitErr
     let mut present = BTreeMap::new();
     for (name, _) in octez::FILES {
         let path = dir.join(name);
+        user::check_links(&path)?;
         if exists(&path) {
             let file = SignerFile::read(&path).map_err(failed)?;
             present.insert(name, file);

@@ -145,6 +145,7 @@ mod tests {
             public_key: declared.public_key.clone(),
             loaded: false,
             shared: None,
+            bakers: None,
             active_chains: [].into(),
             enrolled: Some(enrolled),
         };

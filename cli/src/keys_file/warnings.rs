@@ -90,7 +90,7 @@ fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
     half.map(|key| format!("{} cannot vote; {advice}", key.public_key.hash())).collect()
 }
 
-/// A share signs only consensus messages, and only for the keys in `bakers`.
+/// A share signs only consensus messages, and only for the keys that its node trusts.
 fn shared_keys(now: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
     let mut warnings = Vec::new();
     for key in keys.iter().filter(|key| now.is_shared(key.public_key.hash())) {
@@ -102,10 +102,10 @@ fn shared_keys(now: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
             ));
         }
         let authorized = &policy.authorized_keys;
-        if authorized.is_empty() || authorized.iter().any(|one| !now.bakers.contains(one)) {
+        if authorized.is_empty() || authorized.iter().any(|one| !now.bakers_of(hash).contains(one)) {
             warnings.push(format!(
-                "{hash} is shared, so it signs only for the keys of `bakers` in node.toml. Make these its authorized \
-                 keys, with `--authorized-key`"
+                "{hash} is shared, so it signs only for keys that each node trusts. Make these its authorized keys, or \
+                 first run `quorate key trust` on each node"
             ));
         }
     }

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use node::config::KeystoreConfig;
 use raft_store::replica::Committed;
 use raft_store::types::EntryId;
 use rules::command::OperatorCommand;
@@ -94,6 +95,11 @@ impl AdminClient {
     /// once more.
     pub async fn reload(&self, retry_pins: bool) -> Result<ReloadResponse, ExitError> {
         self.post("/keys/reload", &retry_pins).await
+    }
+
+    /// Returns whether the node has started with these keystores, and could open their files again.
+    pub async fn files_open(&self, keystores: &[KeystoreConfig]) -> Result<bool, ExitError> {
+        self.post("/keys/files", &format!("{keystores:?}")).await
     }
 
     /// Returns whether each node can sign with these keys, and why not.

@@ -3,6 +3,7 @@
 mod admin_client;
 pub(crate) mod machine;
 pub(crate) mod output;
+pub(crate) mod terminal;
 pub(crate) mod user;
 pub(crate) mod wallets;
 

@@ -3,14 +3,17 @@
 //! **Invariant:** no terminal code is printed, wherever a text comes from.
 
 use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use tezos::printed::visible;
 use node::exit::{Exit, ExitError};
 use node::input::without_secrets;
-use node::keys::password::{PASSWORD_BYTES_MAX, Password};
+use node::keys::password::Password;
 use serde::Serialize;
+use tezos::printed::visible;
 use tezos::typed::trim;
 use zeroize::Zeroizing;
+
+use super::terminal;
 
 /// Prints a result to standard output. A closed pipe is not an error.
 pub(crate) fn line(text: &str) {
@@ -60,6 +63,7 @@ pub(crate) fn confirm_despite(warnings: &[String], question: &str, yes: bool) ->
 /// Asks a question, and returns the typed line.
 pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
     write!(io::stderr(), "{}", visible(question)).ok();
+    HAS_ASKED.fetch_or(io::stdin().is_terminal(), Ordering::Relaxed);
     let mut answer = String::new();
     let bytes = io::stdin()
         .read_line(&mut answer)
@@ -70,16 +74,28 @@ pub(crate) fn ask(question: &str) -> Result<String, ExitError> {
     }
 }
 
+/// Asks for a pasted secret, which may have several lines.
+pub(crate) fn pasted(question: &str, continues: impl Fn(&str) -> bool) -> Result<Zeroizing<String>, ExitError> {
+    HAS_ASKED.store(true, Ordering::Relaxed);
+    terminal::secret(question, continues)
+        .map_err(|error| ExitError::io(format!("the terminal cannot be read: {error}")))
+}
+
 /// Asks for a password without showing it.
 pub(crate) fn password(question: &str) -> Result<Password, ExitError> {
-    let typed = rpassword::prompt_password(question).map_err(|error| {
-        let what = format!("cannot ask for a password ({error}); use `--password-file`");
-        ExitError::new(Exit::Password, what)
+    let typed = pasted(question, |_| false).map_err(|error| {
+        ExitError::new(Exit::Password, format!("cannot ask for a password ({error}); use `--password-file`"))
     })?;
-    let bytes = Zeroizing::new(typed.into_bytes());
-    if bytes.len() > PASSWORD_BYTES_MAX {
-        let what = format!("the password is longer than {PASSWORD_BYTES_MAX} bytes");
-        return Err(ExitError::new(Exit::Password, what));
+    // A copy may have empty lines around it.
+    Ok(Password::new(typed.trim_matches('\n').as_bytes()))
+}
+
+/// Whether the terminal was read. Only then, its input is not meant for the shell.
+static HAS_ASKED: AtomicBool = AtomicBool::new(false);
+
+/// Ends the dialog. A secret may have been pasted at any question, and be longer than its answer.
+pub(crate) fn finish() {
+    if HAS_ASKED.load(Ordering::Relaxed) {
+        terminal::discard_input();
     }
-    Password::first_line(&bytes, "the password")
 }

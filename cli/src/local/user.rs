@@ -56,6 +56,11 @@ pub(crate) fn become_owner_of(dir: &Path) -> Result<(), ExitError> {
     }
 }
 
+/// Runs work that becomes the user of the node, while the rest of the command stays root.
+pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 /// Checks that no link on a path leads root from another user's directory to a file that is not that user's.
 pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
     for part in path.ancestors().filter(|_| geteuid().is_root()) {
@@ -78,6 +83,13 @@ pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
         }
     }
     Ok(())
+}
+
+/// Opens a file that the user has named.
+pub(crate) fn open(path: &Path) -> Result<fs::File, ExitError> {
+    check_links(path)?;
+    fs::File::open(path)
+        .map_err(|error| ExitError::io(format!("cannot read {}: {}", path.display(), node::input::with_advice(&error))))
 }
 
 /// Gives an empty or missing directory to the user of the service, if root creates the node for that.

@@ -136,7 +136,7 @@ impl Admin {
             settings: self.config.common_settings(),
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
-            has_shares: !self.keyring.holdings().is_empty(),
+            has_shares: !status.shared_keys.is_empty(),
         })
     }
 

@@ -24,12 +24,13 @@ pub(super) fn of(admin: &Admin) -> KeyReports {
             public_key,
             loaded: loaded.contains_key(&hash),
             shared: admin.keyring.holding(&hash),
+            bakers: admin.keyring.holding(&hash).map(|_| admin.keyring.bakers(&hash)),
             enrolled: enrolled.map(KeyPolicyReport::of),
         }
     });
     KeyReports {
         keys: reports.collect(),
-        bakers: admin.keyring.bakers().to_vec(),
+        bakers: admin.config.signer.bakers.clone(),
         applied: state.map_or(0, |state| state.applied().map_or(0, |id| id.index)),
     }
 }

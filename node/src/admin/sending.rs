@@ -17,6 +17,8 @@ use crate::cluster::KeyReceiver;
 use crate::keys::delivery::{Delivery, Receipt, Source};
 use crate::peers::transport::CallError;
 
+const SHARED: &str = "it is a shared key, and no share is ever sent; `quorate key check` says what to do";
+
 impl Admin {
     /// Sends keys to the nodes that lack them. Returns what has failed for good; an error may pass.
     pub(super) async fn send_keys(&self, nodes: &[Fingerprint], keys: &[PublicKeyHash]) -> Result<Vec<String>, String> {
@@ -48,10 +50,8 @@ impl Admin {
             return Ok(Ok(()));
         }
         // Also if this node still has the whole key: it must not reach one more machine.
-        if self.keyring.holding(&key).is_some() {
-            return Ok(Err(
-                "it is a shared key, and no share is ever sent; `quorate key check` says what to do".to_owned()
-            ));
+        if self.observer.facts().shared_keys.contains(&key) {
+            return Ok(Err(SHARED.to_owned()));
         }
         let step = match Source::find(&self.config, key).await {
             Ok(source) => match self.cluster.deliver(to.id, key, source.offer()).await? {
@@ -85,6 +85,9 @@ impl KeyReceiver for Admin {
             self.is_up_to_date(self.cluster.deadline()).await;
             if !self.is_enrolled(&key) {
                 return Err("it does not know that the key is enrolled; run `quorate key send`".to_owned());
+            }
+            if self.observer.facts().shared_keys.contains(&key) {
+                return Err(SHARED.to_owned());
             }
             let receipt = self.inbox.lock().await.receive(&self.config, from, key, step).await;
             let receipt = receipt.map_err(|error| error.to_string())?;

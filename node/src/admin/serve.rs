@@ -13,6 +13,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use raft_store::replica::Committed;
+use raft_store::state_machine::run_blocking;
 use raft_store::types::EntryId;
 use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
@@ -61,6 +62,7 @@ pub(crate) async fn serve(
         .route("/keys", get(keys))
         .route("/watermarks", get(watermarks))
         .route("/keys/reload", post(reload))
+        .route("/keys/files", post(files_open))
         .route("/keys/status", post(key_statuses))
         .route("/keys/shares", post(shares))
         .route("/keys/prove", post(prove))
@@ -187,6 +189,10 @@ async fn reload(
         ApiError::new(StatusCode::CONFLICT, what)
     })?;
     Ok(Json(ReloadResponse { keys: admin.keyring.public_keys(), errors: problems.errors, warnings: problems.warnings }))
+}
+
+async fn files_open(State(admin): State<Arc<Admin>>, Json(keystores): Json<String>) -> Json<bool> {
+    Json(keystores == format!("{:?}", admin.config.keystores) && run_blocking(|| admin.keyring.check_files()).is_ok())
 }
 
 async fn key_statuses(

@@ -38,7 +38,7 @@ pub struct KeyReports {
     pub applied: u64,
     /// The keys, by hash.
     pub keys: Vec<KeyReport>,
-    /// The keys whose requests this node signs with its shares.
+    /// The setting `bakers`.
     #[serde(default)]
     pub bakers: Vec<PublicKey>,
 }
@@ -55,6 +55,9 @@ pub struct KeyReport {
     /// What this node has of the key, if that includes a share.
     #[serde(default)]
     pub shared: Option<Holding>,
+    /// The keys whose requests this node signs with its share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bakers: Option<Vec<PublicKey>>,
     /// The chains on which it has signed in the last hour.
     #[serde(default)]
     pub active_chains: BTreeSet<ChainId>,
@@ -121,6 +124,12 @@ impl KeyReports {
         let mut reports = self.keys.iter();
         let report = reports.find(|report| report.public_key_hash == key)?;
         report.enrolled.as_ref()
+    }
+
+    /// Returns the keys whose requests this node signs with its share of a key.
+    pub fn bakers_of(&self, key: PublicKeyHash) -> &[PublicKey] {
+        let report = self.keys.iter().find(|report| report.public_key_hash == key);
+        report.and_then(|report| report.bakers.as_ref()).unwrap_or(&self.bakers)
     }
 
     /// Returns whether this node has a share of a key.

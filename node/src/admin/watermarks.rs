@@ -1,6 +1,6 @@
 //! `GET /watermarks`: the high watermarks of all keys, as a backup or for another signer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use super::Admin;
 use super::types::KeyPolicyReport;
 use crate::cluster::Cluster;
+use crate::keys::shared_keys::{SharedKeys, Splits};
 use status::OldNode;
 
 /// The version of the export. A reader refuses a version that it does not know.
@@ -61,9 +62,12 @@ pub struct ExportedKey {
     pub public_key_hash: PublicKeyHash,
     /// The public key.
     pub public_key: PublicKey,
-    /// Whether the running node that wrote this had only a share of it.
+    /// Whether it is shared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// Its splits, if it is shared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub splits: Option<Splits>,
     /// Its policy and its watermarks.
     #[serde(flatten)]
     pub enrolled: KeyPolicyReport,
@@ -82,11 +86,17 @@ impl WatermarkExport {
             }
             false => node.state_with_whole_log()?,
         };
-        let mut export = Self::of(&state, applied, cluster, peers);
-        for key in &mut export.keys {
-            key.shared = node.has_only_share(&key.public_key_hash);
+        Some(Self { confirmed, ..Self::of(&state, applied, cluster, peers) })
+    }
+
+    /// Adds what a node knows of shared keys. The `others` are those that only its peers call shared.
+    #[must_use]
+    pub fn with_shared(mut self, records: &SharedKeys, others: &BTreeSet<PublicKeyHash>) -> Self {
+        for key in &mut self.keys {
+            key.splits = records.0.get(&key.public_key_hash).map(|record| record.splits.clone());
+            key.shared = key.splits.is_some() || others.contains(&key.public_key_hash);
         }
-        Some(Self { confirmed, ..export })
+        self
     }
 
     /// Exports `state` after the entry at `applied`, as `node` of this cluster has it. `peers` has
@@ -96,6 +106,7 @@ impl WatermarkExport {
             public_key_hash: *hash,
             public_key: key.public_key.clone(),
             shared: false,
+            splits: None,
             enrolled: KeyPolicyReport::of(key),
         });
         let votes = |status| matches!(status, NodeStatus::Voter | NodeStatus::Leaving);
@@ -152,7 +163,7 @@ impl Admin {
         if let Some(own) = export.voters.get_mut(&export.node) {
             own.address.clone_from(&self.config.peers_address);
         }
-        Some(export)
+        Some(export.with_shared(&self.keyring.records(), &self.observer.facts().shared_keys))
     }
 }
 

@@ -155,7 +155,7 @@ impl SignerService {
         let reply = self.path.request_of(client, request).await;
         let state = self.path.replica().state();
         let enrolled = state.keys.get(&key);
-        reply.http_with(Known { enrolled, client, proves })
+        reply.http_with(Known { enrolled, client, proves, is_shared: self.path.is_shared(&key) })
     }
 
     fn authorized_only(&self) -> bool {

@@ -58,7 +58,7 @@ impl Capabilities {
         }
     }
 
-    pub(super) fn shares_in(hello: &Hello) -> Holdings {
+    pub(crate) fn shares_in(hello: &Hello) -> Holdings {
         let shares = hello.more.get(&SHARES_TAG);
         shares.and_then(|bytes| codec::decode(bytes).ok()).unwrap_or_default()
     }

@@ -227,7 +227,10 @@ mod tests {
     use NodeStatus::{Joining, Leaving, Removed, Voter};
 
     fn member(id: u64) -> Member {
-        Member { address: format!("n{id}:7101").parse().unwrap(), fingerprint: Fingerprint([u8::try_from(id).unwrap(); 32]) }
+        Member {
+            address: format!("n{id}:7101").parse().unwrap(),
+            fingerprint: Fingerprint([u8::try_from(id).unwrap(); 32]),
+        }
     }
 
     fn step(nodes: &[(u64, NodeStatus)], voters: &[&[u64]], listed: &[u64], gone: &[u64]) -> Option<Step> {

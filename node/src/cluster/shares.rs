@@ -56,12 +56,6 @@ impl View {
 }
 
 impl Cluster {
-    /// Returns whether this node signs with a share of a key.
-    pub(crate) fn has_only_share(&self, key: &PublicKeyHash) -> bool {
-        let own = self.capabilities();
-        own.shares.get(key).is_some_and(|it| !it.has_whole_key)
-    }
-
     /// Returns the shares of all other nodes. With `delete_old`, each of them first does what [`Self::own_shares`] does.
     pub(crate) async fn shares_of_peers(&self, delete_old: bool) -> BTreeMap<u64, Result<NodeShares, String>> {
         let peers: Vec<u64> = self.view().borrow().peers.keys().copied().collect();

@@ -4,6 +4,7 @@ mod clocks;
 mod keys;
 mod notes;
 mod records;
+mod shared;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -56,6 +57,7 @@ impl Observer {
         let mut findings = load(&self.config.data_dir.join(records::FILE)).unwrap_or_default();
         for turn in 0.. {
             let view = self.cluster.view().borrow().clone();
+            self.follow_shared_keys(&view);
             self.share_note(&view);
             self.share_records(&view, &mut findings, turn);
             sleep(self.config.times.hello_interval).await;
@@ -84,6 +86,8 @@ impl Observer {
         let is_connecting = self.is_connecting(&view);
         own.can_sign = enabled().map(|key| (key, own.can_sign.get(&key) == Some(&true))).collect();
         let backup = self.cluster.replica().and_then(|replica| replica.state().backup);
+        let shared_keys = self.shared_keys(&view);
+        let old_nodes = self.old_nodes(!shared_keys.is_empty() && enabled().all(|key| shared_keys.contains(&key)));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: view.cluster.map(hex::encode),
@@ -96,13 +100,14 @@ impl Observer {
             nodes: members.iter().map(|(id, member)| self.node(&view, *id, member)).collect(),
             may_fail: view.may_fail(&own, times),
             backup_age_s: backup.map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
-            old_nodes: self.cluster.old_nodes(),
+            old_nodes,
             // Its members call a joining node before it knows them.
             rivals: if joining { Vec::new() } else { self.cluster.rivals() },
             settling: is_connecting || is_reporting,
             bootstrap_on: self.bootstrap_on(&view),
             not_watched: self.not_watched(&view),
             is_connecting,
+            shared_keys,
             faults: self.own_faults(),
             enrolled,
             minute_ms: milliseconds(times.minute()),

@@ -29,6 +29,8 @@ const CLIENTS_MAX: usize = 16;
 const SCRAPED: Duration = Duration::from_secs(600);
 /// The number of errors of keystores in a note.
 const ERRORS_MAX: usize = 10;
+/// The number of keys in each of its lists.
+const KEYS_MAX: usize = 32;
 
 /// The longest round trip without a warning. Up to 300 ms, the tests cover it, and the load balancers connect in time.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
@@ -63,7 +65,9 @@ impl Observer {
     }
 
     fn own_note(&self, view: &View) -> Note {
-        let faults = self.own_faults();
+        let (faults, extra_bakers) = (self.own_faults(), self.extra_bakers());
+        let whole = (!self.shared_keys(view).is_empty()).then(|| self.keyring.whole_keys().take(KEYS_MAX));
+        let shared = self.keyring.records().0.into_iter().map(|(key, record)| (key, record.splits.newest));
         let (mut notes, recent) = (self.notes.lock(), self.metrics.recent.lock());
         notes.checks.retain(|_, (_, at)| at.elapsed() < SILENCE);
         let peers = || view.peers.iter().filter(|(_, peer)| peer.last_trip().is_some());
@@ -73,6 +77,10 @@ impl Observer {
             settings: self.config.common_settings(),
             is_scraped: notes.scraped_at.is_some_and(|at| at.elapsed() < SCRAPED),
             faults,
+            shared: shared.take(KEYS_MAX).collect(),
+            whole_keys: whole.into_iter().flatten().collect(),
+            extra_bakers,
+            retired: self.keyring.retired(),
             unsigned: recent.unsigned(),
             speed: recent.speed(),
             fsync_us: microseconds(view.last_fsync),

@@ -57,7 +57,7 @@ pub(crate) enum Source {
 impl Source {
     pub(crate) async fn find(config: &Config, key: PublicKeyHash) -> Result<Self> {
         for (dir, password) in key_files(config) {
-            let path = dir.join(format!("{key}.{}", file::EXTENSION));
+            let path = file::path(dir, &key);
             if path.exists() {
                 return Ok(Self::File(path, password.clone()));
             }

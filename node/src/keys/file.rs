@@ -15,11 +15,11 @@ use raft_store::disk;
 use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::printed::shell;
 use tezos::typed::trim;
-use tezos::{Curve, DecryptError, EncryptedSecretKey, PublicKey, SecretKey};
+use tezos::{Curve, DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey};
 use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
-use super::error::{check_name, damaged};
+use super::error::damaged;
 use super::password::{Password, check_access, read_private};
 use super::{SignError, Signer};
 use crate::exit::{Exit, ExitError};
@@ -41,13 +41,6 @@ impl FileSigner {
     pub(super) fn new(secret: SecretKey) -> Self {
         lock_memory(&secret);
         Self { secret: Arc::new(secret) }
-    }
-
-    /// Opens a key file, which must be named after its key.
-    pub(super) fn open(path: &Path, password: &Password) -> Result<Self, ExitError> {
-        let signer = Self::new(decrypt(path, &read(path)?, password)?);
-        check_name(path, &signer.public_key().hash())?;
-        Ok(signer)
     }
 
     /// Signs on this thread, which takes less time than a switch to another one. BLS takes a
@@ -147,9 +140,13 @@ pub(super) fn list(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, ExitErro
 
 /// Returns the public keys of all key files in a directory.
 pub fn public_keys(dir: &Path, password: &Password) -> Result<Vec<PublicKey>, ExitError> {
-    let files = list(dir, EXTENSION)?.into_iter();
-    let signers = files.map(|path| FileSigner::open(&path, password));
-    signers.map(|signer| Ok(signer?.public_key().clone())).collect()
+    let open = |path: &PathBuf| Ok(decrypt(path, &read(path)?, password)?.public_key().clone());
+    list(dir, EXTENSION)?.iter().map(open).collect()
+}
+
+/// Returns the path of a key file.
+pub fn path(dir: &Path, key: &PublicKeyHash) -> PathBuf {
+    dir.join(format!("{key}.{EXTENSION}"))
 }
 
 /// Reads a key file without decrypting the key.
@@ -174,7 +171,7 @@ pub(super) fn read(path: &Path) -> Result<EncryptedSecretKey, ExitError> {
 /// # Errors
 /// Returns an error if the file cannot be written. A failed fsync ends the process.
 pub fn write(dir: &Path, public_key: &PublicKey, encrypted: &EncryptedSecretKey) -> io::Result<PathBuf> {
-    let path = dir.join(format!("{}.{EXTENSION}", public_key.hash()));
+    let path = path(dir, &public_key.hash());
     let line = Zeroizing::new(format!("{encrypted}\n"));
     disk::write_atomically(&path, &[line.as_bytes()])?;
     Ok(path)

@@ -30,6 +30,7 @@ pub mod sealed;
 mod sealed_store;
 pub mod share;
 pub mod share_file;
+pub mod shared_keys;
 pub mod token;
 
 #[cfg(test)]
@@ -46,7 +47,7 @@ use tezos::printed::read_some_line;
 use tezos::{PublicKey, PublicKeyHash};
 
 pub use error::SignError;
-pub use keyring::{Keyring, NO_BAKERS};
+pub use keyring::{Keyring, no_bakers};
 use share::Share;
 
 /// A secret key.

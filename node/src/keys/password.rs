@@ -20,7 +20,7 @@ use crate::exit::{Exit, ExitError};
 use crate::input;
 
 /// The maximum length of a password, so that a wrong path does not read a whole disk.
-pub const PASSWORD_BYTES_MAX: usize = 4_096;
+const PASSWORD_BYTES_MAX: usize = 4_096;
 
 /// A password. It is cleared on drop, and never printed.
 pub struct Password {
@@ -82,6 +82,11 @@ impl Password {
             () if text.starts_with(' ') => Some("a space at its start"),
             () if text.ends_with(' ') => Some("a space at its end"),
             () if trim(&text) != text.as_str() => Some("quotes around it"),
+            () if text.contains('\u{fffd}') => Some("a letter that is not saved as UTF-8"),
+            () if text.contains(|c| ('\u{300}'..='\u{36f}').contains(&c)) => {
+                Some("an accent that is saved apart from its letter")
+            }
+            () if text.starts_with("{\\rtf") => Some("the codes of an RTF file"),
             () => None,
         }
     }

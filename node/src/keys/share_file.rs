@@ -7,21 +7,25 @@ use std::path::{Path, PathBuf};
 
 use raft_store::disk;
 use serde::{Deserialize, Serialize};
-use tezos::{Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Sharing, Signature};
+use tezos::typed::is_hidden;
+use tezos::{Digest, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey, Sharing, Signature, SplitNumber};
 
 use super::error::damaged;
 use super::file;
 use super::password::{Password, read_private};
 use super::sealed::Sealed;
 use super::share::{self, Share};
+use crate::config::KeystoreConfig;
 use crate::exit::{Exit, ExitError};
 use crate::input;
 
 /// The maximum length of a share file. They have less than 2,000 bytes.
 const FILE_BYTES_MAX: usize = 16_384;
 
-const EXTENSION: &str = "share";
-const FORMAT: u32 = 1;
+/// The extension of share files.
+pub const EXTENSION: &str = "share";
+/// Format 1 has no `split`.
+const FORMAT: u32 = 2;
 
 /// The content of a share file.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -32,6 +36,8 @@ pub struct ShareFile {
     pub holder: u64,
     /// The proof of possession of the whole key.
     pub possession: Signature,
+    /// The number of the split. Those of version 0.6.0 have none.
+    pub split: Option<SplitNumber>,
     /// The share.
     pub secret: Locked,
 }
@@ -56,6 +62,8 @@ struct Json {
     holders: BTreeSet<u64>,
     holder: u64,
     possession: Signature,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    split: Option<SplitNumber>,
     secret: Locked,
 }
 
@@ -63,8 +71,8 @@ impl ShareFile {
     /// Returns whether a text is a share file, or a piece of one. Its secret looks like a whole key.
     #[must_use]
     pub fn is_in(text: &str) -> bool {
-        let has = |field| ['"', '”'].iter().any(|end| text.contains(&format!("{field}{end}:")));
-        let is_last_line = has("secret") && text.contains("BLesk") && !has("value");
+        let has = |field| ['"', '”', '“'].iter().any(|end| text.contains(&format!("{field}{end}:")));
+        let is_last_line = has("secret") && text.contains("BLesk") && !has("value") && !has("public_key");
         has("coefficients") || has("possession") || is_last_line
     }
 
@@ -73,6 +81,15 @@ impl ShareFile {
     /// # Errors
     /// Returns what is wrong with it, and never repeats the text.
     pub fn parse(text: &str) -> Result<Self, String> {
+        // Mail and word processors break lines, and change quotes and spaces. Every field is checked anyway.
+        let mended = || {
+            let json = text.get(text.find('{')?..=text.rfind('}')?)?.replace(['“', '”', '„'], "\"");
+            Self::parse_json(&json.replace(|c: char| c == ' ' || is_hidden(c), "")).ok()
+        };
+        Self::parse_json(text).or_else(|error| mended().ok_or(error))
+    }
+
+    fn parse_json(text: &str) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Head {
             format: u32,
@@ -83,18 +100,17 @@ impl ShareFile {
         };
         let text = input::json(text).map_err(|_other| "it is not JSON")?;
         let Head { format } = serde_json::from_str(text).map_err(wrong)?;
-        if format != FORMAT {
-            return Err(format!("it has format {format}, and this version reads format {FORMAT}"));
+        if !(1..=FORMAT).contains(&format) {
+            return Err(format!("it has format {format}, and this version reads up to {FORMAT}"));
         }
         let json: Json = serde_json::from_str(text).map_err(wrong)?;
         let sharing = Sharing::new(&json.coefficients, json.holders).ok();
         let sharing = sharing.filter(|sharing| sharing.id() == json.id);
-        Ok(Self {
-            sharing: sharing.ok_or("its `id` does not match its coefficients and holders")?,
-            holder: json.holder,
-            possession: json.possession,
-            secret: json.secret,
-        })
+        let sharing = sharing.ok_or("its `id` does not match its coefficients and holders")?;
+        if !json.split.as_ref().map_or(format == 1, |split| split.id == json.id && split.is_of(sharing.public_key())) {
+            return Err("its key has not signed its `split`".to_owned());
+        }
+        Ok(Self { sharing, split: json.split, holder: json.holder, possession: json.possession, secret: json.secret })
     }
 
     /// Returns the key that is split.
@@ -129,7 +145,8 @@ impl ShareFile {
     /// Returns an error if it cannot be written. A failed fsync ends the process.
     pub fn write(&self, path: &Path) -> Result<(), ExitError> {
         let json = Json {
-            format: FORMAT,
+            format: if self.split.is_some() { FORMAT } else { 1 },
+            split: self.split.clone(),
             id: self.sharing.id(),
             coefficients: self.sharing.coefficients().cloned().collect(),
             holders: self.sharing.holders().clone(),
@@ -199,8 +216,13 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
         }
         files.push((path, file));
     }
-    files.sort_by_key(|(path, file)| number(path, file.key()));
+    files.sort_by_key(|(path, file)| (file.split.as_ref().map(|split| split.number), number(path, file.key())));
     Ok(files)
+}
+
+/// Returns the shares in all keystores that can be read.
+pub fn stored(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PathBuf, ShareFile)> {
+    keystores.iter().filter_map(KeystoreConfig::dir).flat_map(read_all).flatten()
 }
 
 /// Deletes the shares of these splits.

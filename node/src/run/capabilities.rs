@@ -80,6 +80,7 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
         ..Capabilities::default()
     };
     if let Some(replica) = cluster.replica() {
+        keyring.follow(replica, &[]);
         let state = replica.state();
         for (hash, key) in state.keys.iter().filter(|(_, key)| key.enabled) {
             let holding = keyring.usable_holding(hash, &key.policy);

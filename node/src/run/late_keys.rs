@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use raft_store::data_dir::{FileId, file_id};
 use status::Fault;
-use tezos::PublicKey;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::systemd;
-use crate::config::{KeystoreConfig, PasswordSource};
+use crate::config::{Config, KeystoreConfig, PasswordSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::Keyring;
 use crate::metrics::Faults;
@@ -38,7 +37,8 @@ pub(super) struct LateKeys {
 
 impl LateKeys {
     /// Opens the keystores. Only under systemd, some of them may be missing.
-    pub(super) fn open(config: &[KeystoreConfig], bakers: &[PublicKey]) -> Result<Self, ExitError> {
+    pub(super) fn open(node: &Config) -> Result<Self, ExitError> {
+        let config = node.keystores.as_slice();
         let files = files(config);
         let (keyring, opened) = Keyring::open(config);
         let error = match opened {
@@ -52,7 +52,7 @@ impl LateKeys {
         if let Some(error) = &error {
             tracing::error!("this node cannot use all its keys yet, and tries again: {error}");
         }
-        Ok(Self { config: config.into(), keyring: Arc::new(keyring.with_bakers(bakers.to_vec())), files, error })
+        Ok(Self { config: config.into(), keyring: Arc::new(keyring.with_records(node)?), files, error })
     }
 
     /// Opens the keystores again when their files have changed. Runs until it is aborted.

@@ -109,7 +109,7 @@ fn start(file: &Path) -> Result<(), ExitError> {
     };
     let data_dir = retry(open, DataDirError::may_pass)?;
     // Each takes about 20 ms, in which this node signs nothing.
-    let keys = data_dir.read_ahead(|| LateKeys::open(&config.keystores, &config.signer.bakers))?;
+    let keys = data_dir.read_ahead(|| LateKeys::open(&config))?;
     let listeners = retry(|| runtime.block_on(Listeners::bind(&config)), |error| error.exit == Exit::Io)?;
     let result = runtime.block_on(run(config, hangup, certificate, audit, data_dir, keys, listeners));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);

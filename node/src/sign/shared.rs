@@ -12,7 +12,7 @@ use raft_store::runtime::within;
 use raft_store::state_machine::run_blocking;
 use rules::command::Refusal;
 use rules::mutant::{self, Mutant};
-use tezos::{Digest, Sharing, Signature};
+use tezos::{Digest, PublicKeyHash, Sharing, Signature};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -40,6 +40,11 @@ struct Collected {
 }
 
 impl SignPath {
+    /// Returns whether this node knows a key as shared.
+    pub(crate) fn is_shared(&self, key: &PublicKeyHash) -> bool {
+        self.keyring.knows_as_shared(key)
+    }
+
     /// Returns whether a request asks a shared key for something that it never signs. Its own proof of possession
     /// was made when it was split.
     pub(super) fn needs_whole_key(&self, request: &SignerRequest) -> bool {
@@ -147,8 +152,8 @@ impl SignPath {
 
     fn check_baker(&self, shares: &[Arc<Share>], request: &SignRequest) -> Result<BakerRequest, Refusal> {
         let key = shares.first().ok_or(Refusal::UnknownKey)?.sharing().public_key();
-        let (bakers, authentication) = (self.keyring.bakers(), request.authentication.as_deref());
-        self.replica.check_baker(bakers, key, &request.bytes, authentication)
+        let (bakers, authentication) = (self.keyring.bakers(&request.key), request.authentication.as_deref());
+        self.replica.check_baker(&bakers, key, &request.bytes, authentication)
     }
 }
 

@@ -152,10 +152,17 @@ fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
             Code::Conflict,
             format!("Quorate has refused a second {} of {asked} for one level and round", last.kind),
         )
-        .next(format!(
-            "It came from {}. If your baker has just restarted, ignore this. Otherwise, stop the second baker.",
-            last.sender
-        )),
+        .next(match facts.shared_keys.contains(asked) {
+            true => format!(
+                "It came from {}. This key is shared, so a hacked node could now sign both. Stop the second baker, or \
+                 find out why yours has lost its files; see \"A conflict\" in shared-key.md.",
+                last.sender
+            ),
+            false => format!(
+                "It came from {}. If your baker has just restarted, ignore this. Otherwise, stop the second baker.",
+                last.sender
+            ),
+        }),
         _ if is_unread => {
             let kind = kind.map_or("message", Kind::name);
             problem(Code::UnknownMessage, format!("Quorate cannot read the {kind}s of {asked}"))

@@ -6,6 +6,7 @@
 mod keys;
 mod nodes;
 mod settings;
+mod shares;
 
 pub(crate) use keys::waits;
 pub use keys::{needed_keys, voting_command};
@@ -42,6 +43,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
                 all.extend(keys::diagnose(facts, &found));
             }
             all.extend(settings::diagnose(facts));
+            all.extend(shares::diagnose(facts));
         }
     }
     // Small things would only lead away from the next step.

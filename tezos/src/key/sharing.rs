@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use blst::{MultiPoint as _, min_pk};
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::scalar::{BITS, Scalar};
@@ -26,6 +27,33 @@ pub struct Sharing {
     others: Vec<PublicKey>,
     holders: BTreeSet<u64>,
     id: Digest,
+}
+
+/// The place of a split among those of its key. The whole key has signed it, so no node can forge it.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct SplitNumber {
+    /// The first split has 1.
+    pub number: u64,
+    /// The [id](Sharing::id) of the split.
+    pub id: Digest,
+    signature: Signature,
+}
+
+impl SplitNumber {
+    /// Gives a split of this key its number.
+    pub fn new(key: &SecretKey, id: Digest, number: u64) -> Self {
+        Self { number, id, signature: key.sign(Self::text(number, id).as_bytes()) }
+    }
+
+    /// Returns whether this key has signed it.
+    pub fn is_of(&self, key: &PublicKey) -> bool {
+        key.verify(Self::text(self.number, self.id).as_bytes(), &self.signature).is_ok()
+    }
+
+    /// No message of Tezos starts with a `Q`.
+    fn text(number: u64, id: Digest) -> String {
+        format!("Quorate: split {number} is {id}.")
+    }
 }
 
 /// Why a key cannot be split in this way.

@@ -12,7 +12,7 @@ use tezos::PublicKeyHash;
 
 use super::findings::{Findings, found};
 use crate::commands::key::old_signer::NO_KEY;
-use crate::commands::key::secret_input;
+use crate::commands::key::secret_text;
 use crate::local::wallets::Wallet;
 
 pub(super) async fn look(findings: &mut Findings, typed: &str) -> Result<(), ExitError> {
@@ -99,7 +99,7 @@ async fn request_keys(findings: &mut Findings, base: &str, wallets: impl Iterato
         let text = wallet.text("secret_keys").unwrap_or_default();
         let mut aliases = wallet.aliases().into_iter();
         let signs =
-            aliases.any(|alias| listed.contains(&alias.value.to_string()) && secret_input::has(&text, &alias.name));
+            aliases.any(|alias| listed.contains(&alias.value.to_string()) && secret_text::has(&text, &alias.name));
         let what =
             format!("Your baker gets no signatures: {} has none of the keys that may ask for them", wallet.0.display());
         let next = "Create one there with `octez-client gen keys`, without a password. On a node, run for each key";

@@ -1,11 +1,10 @@
 //! The checks of this machine. They need no running node.
 
+use std::fs;
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::os::unix::net::UnixStream;
-use std::panic::resume_unwind;
 use std::path::PathBuf;
-use std::{fs, thread};
 
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::exit::ExitError;
@@ -34,10 +33,10 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<S
         return None;
     }
 
+    // The node decrypts only the files that have changed.
+    let is_proven = status.is_ok() && machine.node().ok()?.files_open(&config.keystores).await == Ok(true);
     credential::load(&config.keystores);
-    // Only this thread becomes the user of the node.
-    let opened = thread::scope(|scope| scope.spawn(|| open_secrets(&config)).join());
-    let unreadable = opened.unwrap_or_else(|panic| resume_unwind(panic)).err();
+    let unreadable = user::on_own_thread(|| open_secrets(&config, is_proven)).err();
     let is_set_up = is_valid && unreadable.is_none();
     findings.add("this node runs", status.as_ref().err().map(|error| off(machine, &config, error, is_set_up)));
     let unreadable =
@@ -111,12 +110,13 @@ fn off(machine: &Machine, config: &Config, error: &ExitError, is_set_up: bool) -
     problem(format!("This node is off{since}: {why}")).run(next, start)
 }
 
-fn open_secrets(config: &Config) -> Result<(), ExitError> {
+fn open_secrets(config: &Config, is_proven: bool) -> Result<(), ExitError> {
     user::become_owner(config)?;
     for keystore in &config.keystores {
         match (keystore, keystore.secret()) {
             // Only the service has its variables.
             (_, None | Some(PasswordSource::Variable(_))) => {}
+            (KeystoreConfig::File { .. }, Some(PasswordSource::File(_))) if is_proven => {}
             (KeystoreConfig::File { dir, .. }, Some(secret)) if dir.exists() => {
                 secret.read()?;
                 Keyring::load(std::slice::from_ref(keystore))?;

@@ -12,11 +12,14 @@ use raft_store::replica::system_clock;
 use rules::command::{Enrollment, OperatorCommand};
 use rules::lost_cluster::LostCluster;
 use rules::member::Member;
-use rules::state::{Chains, SignatureMode};
+use rules::state::{Chains, Policy, SignatureMode};
+use serde_json::Value;
 use status::Status;
 use status::words::duration;
+use tezos::printed::{line, shell};
 use tezos::{ChainId, Level};
 
+use super::recover_shared as shared;
 use crate::commands::args::chain_and_first_level;
 use crate::commands::key::signer_files::SignerFile;
 use crate::local::{AdminClient, output, with_node};
@@ -46,16 +49,18 @@ pub(in crate::commands) struct Args {
 impl Args {
     pub(super) fn run(mut self, file: &Path) -> Result<(), ExitError> {
         let old = read(&self.watermarks)?;
+        let config = Config::load(file)?;
         if self.head.is_empty() && self.first_level.is_empty() {
-            self.head.extend(Config::load(file)?.octez_node);
+            self.head.extend(config.octez_node.clone());
         }
-        with_node(file, |node| self.recover(node, old))
+        with_node(file, |node| self.recover(&config, node, old))
     }
 
-    async fn recover(self, node: AdminClient, old: OldCluster) -> Result<(), ExitError> {
+    async fn recover(self, config: &Config, node: AdminClient, old: OldCluster) -> Result<(), ExitError> {
         let status = node.status().await?;
         check_new(&status, &old)?;
         check_off(&old, &status).await?;
+        shared::check(config, &node, &old).await?;
         for key in old.keys.values().filter(|key| !key.enrolled.enabled) {
             let hash = key.public_key_hash;
             output::note(&format!("{hash} was disabled, and is not enrolled"));
@@ -89,6 +94,7 @@ impl Args {
                 signed.extend(closed.map(|(chain, level)| (hash, chain, level)));
             }
         }
+        shared::remember(config, &node, &old).await?;
         // First, so that the nodes look for the old ones before they sign. It is permanent, so no check comes after it.
         for (id, add) in old.lost.clone() {
             let (add, signed) = (Box::new(add), std::mem::take(&mut signed));
@@ -141,10 +147,17 @@ pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkE
         let SignerFile { name, text, .. } = SignerFile::read(file).map_err(ExitError::failed)?;
         let export: WatermarkExport = serde_json::from_str(&text).map_err(|error| {
             failed(match migrate::quorate::Backup::parse(&name, &text) {
+                Ok(_) if let Some(wrong) = wrong_policy(&text) => {
+                    format!("{wrong}; correct that, or use another backup")
+                }
+                Ok(_) if text.contains("\"role\"") => {
+                    format!("{}; correct that, or use another backup", line(&error.to_string()))
+                }
                 Ok(_) => format!(
                     "this backup of an earlier version does not say what the keys may sign; switch off all old nodes \
-                     permanently, then run `quorate key enroll KEY --role ROLE --watermarks quorate:{name} --head \
-                     http://127.0.0.1:8732` for each key"
+                     permanently, then run `quorate key enroll KEY --role ROLE --watermarks {} --head \
+                     http://127.0.0.1:8732` for each key",
+                    shell(format!("quorate:{name}"))
                 ),
                 Err(_) => {
                     let (line, column) = (error.line(), error.column());
@@ -160,6 +173,14 @@ pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkE
         Ok(export)
     });
     exports.collect()
+}
+
+/// Names the field in the policy of a key that cannot be read. The error of a whole backup does not.
+fn wrong_policy(text: &str) -> Option<String> {
+    let backup: Value = serde_json::from_str(text).ok()?;
+    let mut keys = backup.get("keys")?.as_array()?.iter().filter(|key| key.get("role").is_some());
+    let error = keys.find_map(|key| serde_path_to_error::deserialize::<_, Policy>(key).err())?;
+    Some(line(&format!("the field `{}` of a key is wrong: {}", error.path(), error.inner())))
 }
 
 /// Checks that a node is in a new cluster.
@@ -227,10 +248,7 @@ pub(in crate::commands) async fn check_off(old: &OldCluster, status: &Status) ->
 /// Says which old nodes may still sign.
 fn show_old_nodes(status: &Status) {
     if !status.old_nodes.is_empty() {
-        output::note(
-            "this cluster now looks for the old nodes, and stops each one permanently when it gets power \
-             again. Until then, `quorate cluster status` shows them:",
-        );
+        output::note("this cluster now looks for the old nodes, and `quorate cluster status` shows them:");
     }
     for old_node in &status.old_nodes {
         output::note(&old_node.problem().to_string());

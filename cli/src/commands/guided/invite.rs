@@ -207,7 +207,10 @@ async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, 
 
 async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: &str) -> Result<(), ExitError> {
     let (keys, _) = keys::enabled(machine).await?;
-    let secret = number(keys.len().max(1), "your secret key", "your secret keys");
+    let secret = match keys.iter().filter(|key| !status.shared_keys.contains(key)).count() {
+        0 if !keys.is_empty() => "a vote but no share",
+        count => number(count.max(1), "your secret key", "your secret keys"),
+    };
     let old = and(status.nodes.iter().filter(|node| seen.replaces.contains(&node.id)).map(|node| &node.name));
     let question = match seen.replaces.len() {
         0 => format!("\nAre both machines yours? They get {secret}."),

@@ -48,8 +48,7 @@ pub(super) async fn leave(
     let (chain, own) = (add.chain(machine).await?, machine.node()?.watermarks().await?);
     let old = OldCluster::new([read_each(backups)?, vec![own]].concat())?;
     let keys = old.enabled();
-    let reports = machine.node()?.keys().await?;
-    check_not_shared(keys.iter().copied().find(|key| reports.is_shared(*key)))?;
+    check_not_shared(&old)?;
     let check_lost = async || {
         for node in status.nodes.iter().filter(|node| status.me != Some(node.id)) {
             if key_at(&node.address).await == Some(node.fingerprint) {
@@ -86,8 +85,8 @@ pub(super) async fn check_levels(old: &OldCluster, chain: &OctezNode) -> Result<
 }
 
 /// Refuses to continue with a shared key. One machine would need all of it, and would send it to the next ones.
-pub(super) fn check_not_shared(shared: Option<tezos::PublicKeyHash>) -> Result<(), ExitError> {
-    shared.map_or(Ok(()), |key| {
+pub(super) fn check_not_shared(old: &OldCluster) -> Result<(), ExitError> {
+    old.shared().next().map(|key| key.public_key_hash).map_or(Ok(()), |key| {
         Err(ExitError::failed(format!(
             "{UNCHANGED} {key} is shared, so one machine cannot sign with it.\nKeep the whole key offline, and see \"Two nodes are lost\" in shared-key.md."
         )))

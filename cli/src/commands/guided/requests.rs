@@ -30,8 +30,8 @@ pub(super) async fn authorized(
     let may_ask = !yes && !talk::is_script();
     let reports = machine.node()?.keys().await?;
     let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
-    if given.is_empty() && baker.keys.iter().any(|key| reports.is_shared(key.hash)) {
-        keys = reports.bakers;
+    if let Some(shared) = baker.keys.iter().find(|key| given.is_empty() && reports.is_shared(key.hash)) {
+        keys = reports.bakers_of(shared.hash).to_vec();
     } else if given.is_empty() {
         let has_key = |wallet: &&Wallet| baker.keys.iter().any(|key| wallet.name_of(key.hash).is_some());
         keys.extend(Wallet::all().iter().filter(has_key).filter_map(of_wallet).flatten());

@@ -13,7 +13,8 @@ use zeroize::Zeroizing;
 use super::baker::Baker;
 use super::settings;
 use super::talk::{self, remark};
-use crate::commands::key::secret_input::{self, SecretInput};
+use crate::commands::key::secret_input::SecretInput;
+use crate::commands::key::secret_text::{self, continues};
 use crate::local::machine::{Machine, run_with};
 use crate::local::output;
 use crate::local::wallets::Wallet;
@@ -68,7 +69,7 @@ impl Secrets {
     async fn ask(&self, machine: &Machine, key: PublicKeyHash, what: &str) -> Result<(), ExitError> {
         for wallet in Wallet::all() {
             if let (Some(name), Some(text)) = (wallet.name_of(key), wallet.text("secret_keys"))
-                && secret_input::has(&text, &name)
+                && secret_text::has(&text, &name)
                 && talk::agrees(&format!("{what} is in {}. Use it?", wallet.0.display()), false).await?
             {
                 match self.find(&text, Some(&name), key) {
@@ -78,8 +79,9 @@ impl Secrets {
             }
         }
         loop {
-            let text =
-                secret_input::pasted(&format!("{what} (paste it; nothing is shown): "), true).map_err(ExitError::io)?;
+            let text = output::pasted(&format!("{what} (paste it; nothing is shown): "), |text| {
+                !text.trim().is_empty() && continues(text)
+            })?;
             if text.trim().is_empty() {
                 if !connect_hsm(machine).await? {
                     continue;
@@ -128,8 +130,7 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
             continue;
         };
         let token = output::ask("Label of its token: ")?;
-        let pin = rpassword::prompt_password("Its PIN (nothing is shown; Enter for none): ");
-        let pin = Zeroizing::new(pin.map_err(ExitError::io)?);
+        let pin = output::password("Its PIN (nothing is shown; Enter for none): ")?;
         let quoted = |path: &Path| Value::String(path.display().to_string());
         let mut table = format!(
             "\n[[keystore]]\nbackend = \"pkcs11\"\nmodule = {}\ntoken = {}\n",
@@ -137,7 +138,7 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
             Value::String(token)
         );
         let pin_file = disk::free_path(&machine.beside("pin-"));
-        if !pin.is_empty() {
+        if !pin.as_bytes().is_empty() {
             settings::write_secret(&pin_file, pin.as_bytes(), &config.data_dir)?;
             table = format!("{table}pin_file = {}\n", quoted(&pin_file));
         }

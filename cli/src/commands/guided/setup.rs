@@ -47,12 +47,11 @@ type Answers = (OctezNode, Baker);
 impl Setup {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         if !self.backup.is_empty() {
-            let keys = read_backups(&self.backup)?.keys.into_values();
-            if keys.len() == 0 {
+            let old = read_backups(&self.backup)?;
+            if old.keys.is_empty() {
                 return Err(ExitError::failed("this backup has no keys, so nothing was changed. Use a later one."));
             }
-            let mut shared = keys.filter(|key| key.shared && key.enrolled.enabled);
-            recover::check_not_shared(shared.next().map(|key| key.public_key_hash))?;
+            recover::check_not_shared(&old)?;
         }
         let was_ours = settings::is_ours(machine);
         let (answers, has_moved) = match machine.file.exists() {

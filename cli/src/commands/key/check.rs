@@ -4,12 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use node::admin::NodeKeyStatus;
 use node::cluster::NodeShares;
 use node::exit::ExitError;
 use serde::Serialize;
+use status::{Code, Cost, Problem, numbered};
 use tezos::PublicKeyHash;
+use tokio::time::sleep;
 
 use super::super::status::settled;
 use super::shares::SharedKey;
@@ -33,9 +36,9 @@ struct Row {
 
 /// Prints which nodes can sign with each key.
 pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
-    let rows = with_node(file, async |node| {
+    let (rows, problems) = with_node(file, async |node| {
         let keys = enabled_keys(&node).await?;
-        rows(&node, &keys, true).await
+        Ok((rows(&node, &keys, true).await?, beside_shares(&node).await?))
     })?;
     if json {
         output::json(&rows)?;
@@ -45,7 +48,10 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
         }
         rows.iter().for_each(Row::print);
     }
-    match rows.iter().all(Row::is_complete) {
+    if !problems.is_empty() {
+        output::note(&format!("\n{}", numbered(&problems).trim_end()));
+    }
+    match rows.iter().all(Row::is_complete) && problems.iter().all(|problem| problem.cost >= Cost::Little) {
         true => Ok(()),
         false if rows.iter().all(Row::can_sign) => Err(ExitError::failed(
             "every node can sign, but the shares are not as they should be; fix the errors above, then run \
@@ -56,6 +62,17 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
              reload` on these nodes",
         )),
     }
+}
+
+/// Returns what the nodes have beside their shares. What was just changed on another node needs a moment to get here.
+async fn beside_shares(node: &AdminClient) -> Result<Vec<Problem>, ExitError> {
+    if node.status().await?.shared_keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    sleep(Duration::from_millis(1_500)).await;
+    let mut problems = node.status().await?.problems();
+    problems.retain(|it| matches!(it.code, Code::WholeKey | Code::RequestKey | Code::RetiredShare));
+    Ok(problems)
 }
 
 /// Prints which nodes cannot sign with these keys yet, and what to do there. Returns whether every node

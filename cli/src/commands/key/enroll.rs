@@ -177,7 +177,7 @@ impl Args {
             if reports.is_shared(public_key.hash()) {
                 policy.role.get_or_insert(KeyRole::Consensus);
                 policy.signatures.get_or_insert(SignatureMode::Deterministic);
-                policy.authorized_keys.get_or_insert_with(|| reports.bakers.clone());
+                policy.authorized_keys.get_or_insert_with(|| reports.bakers_of(public_key.hash()).to_vec());
             }
             let enrolled = reports.enrolled(public_key.hash());
             let generation = enrolled.map_or(0, |enrolled| enrolled.generation);

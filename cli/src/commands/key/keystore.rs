@@ -77,25 +77,34 @@ impl StoredKey {
 
     /// Prints the key and what to do next, and makes a running node load the key.
     pub(super) fn report(&self, config: &Config, next: &str, json: bool) -> Result<(), ExitError> {
+        self.print(next, json)?;
+        reload(config)
+    }
+
+    pub(super) fn print(&self, next: &str, json: bool) -> Result<(), ExitError> {
         if json {
-            output::json(self)?;
-        } else {
-            output::line(&format!("{}  {}", self.public_key_hash, self.public_key));
-            output::note(next);
+            return output::json(self);
         }
-        let socket = config.admin_socket();
-        if !socket.exists() {
-            return Ok(());
-        }
-        let node = AdminClient::new(&socket, config.times.operator_deadline)?;
-        match runtime()?.block_on(node.reload(false)) {
-            Ok(loaded) => {
-                for problem in loaded.errors.iter().chain(&loaded.warnings) {
-                    output::note(&format!("warning of the running node: {problem}"));
-                }
-            }
-            Err(error) => output::note(&format!("the key is stored, but the running node did not load it: {error}")),
-        }
+        output::line(&format!("{}  {}", self.public_key_hash, self.public_key));
+        output::note(next);
         Ok(())
     }
+}
+
+/// Makes the node read its keystores again, if it runs.
+pub(super) fn reload(config: &Config) -> Result<(), ExitError> {
+    let socket = config.admin_socket();
+    if !socket.exists() {
+        return Ok(());
+    }
+    let node = AdminClient::new(&socket, config.times.operator_deadline)?;
+    match runtime()?.block_on(node.reload(false)) {
+        Ok(loaded) => {
+            for problem in loaded.errors.iter().chain(&loaded.warnings) {
+                output::note(&format!("warning of the running node: {problem}"));
+            }
+        }
+        Err(error) => output::note(&format!("the files are changed, but the running node did not load them: {error}")),
+    }
+    Ok(())
 }

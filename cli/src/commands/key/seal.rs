@@ -13,7 +13,7 @@ use tezos::SecretKey;
 use super::keystore::{KeystoreArg, StoredKey};
 use super::secret::check_exists;
 use super::secret_input::{Input, SecretInput};
-use super::share_import;
+use super::share_import::{self, ShareArgs};
 use super::token::with_token;
 use crate::local::output;
 
@@ -21,6 +21,8 @@ use crate::local::output;
 pub(in crate::commands) struct Seal {
     #[command(flatten)]
     pub(super) secret: SecretInput,
+    #[command(flatten)]
+    shares: ShareArgs,
     /// Which `[[keystore]]` of the configuration, counted from 1. Default: the first with backend
     /// "sealed"
     #[arg(long, alias = "source", value_name = "N")]
@@ -45,14 +47,14 @@ impl Seal {
             return Err(ExitError::new(Exit::Config, what));
         };
         check_exists(dir)?;
-        let secret = match self.secret.read_any(None)? {
+        let secret = match self.secret.read(None)? {
             Input::Key(secret) => secret,
-            Input::Share(share) => {
-                share_import::check(&config, dir, &share)?;
-                let secret = self.secret.decrypt_share(&share, None)?;
-                let sealed = with_token(&config, source, async |token| seal(dir, token, sealing_key, &secret).await)?;
-                let share = (*share, Locked::Sealed(sealed));
-                return share_import::store(&config, dir, share, None, self.json);
+            Input::Shares(shares) => {
+                return self.shares.store(&config, dir, shares, (None, self.json), |share| {
+                    let secret = self.secret.decrypt_share(share, None)?;
+                    with_token(&config, source, async |token| seal(dir, token, sealing_key, &secret).await)
+                        .map(Locked::Sealed)
+                });
             }
         };
         share_import::check_not_shared(&config, &secret)?;

@@ -11,8 +11,10 @@ use tezos::{Curve, SecretKey};
 
 use super::keystore::{KeystoreArg, StoredKey};
 use super::secret_input::{Input, SecretInput};
-use super::share_import;
+use super::secret_text::SHARE;
+use super::share_import::{self, ShareArgs};
 use super::token::{self, Name, with_token};
+use crate::local::output;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Generate {
@@ -34,6 +36,8 @@ pub(in crate::commands) struct Generate {
 pub(in crate::commands) struct Import {
     #[command(flatten)]
     pub(super) secret: SecretInput,
+    #[command(flatten)]
+    shares: ShareArgs,
     #[command(flatten)]
     keystore: KeystoreArg,
     #[command(flatten)]
@@ -69,25 +73,27 @@ impl Import {
         let config = Config::load(file)?;
         let keystore = self.keystore.find(&config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
-            let secret = self.secret.read(None)?;
+            let Input::Key(secret) = self.secret.read(None)? else { return Err(ExitError::failed(SHARE)) };
+            share_import::check_not_shared(&config, &secret)?;
             let name = self.name.key_name();
             let key = with_token(&config, source, async |token| Ok(token.import(&secret, &name).await?))?;
             let next = "import it on the other nodes too, then destroy the file";
             return token::report(&config, source, &key, next, self.json);
         }
         let (dir, password) = key_files(keystore, &self.name, false)?;
-        let share = match self.secret.read_any(Some(password))? {
+        match self.secret.read(Some(password))? {
             Input::Key(secret) => {
                 share_import::check_not_shared(&config, &secret)?;
-                return write(&config, (dir, password), &secret, false, self.json);
+                write(&config, (dir, password), &secret, false, self.json)
             }
-            Input::Share(share) => *share,
-        };
-        check_exists(dir)?;
-        share_import::check(&config, dir, &share)?;
-        let secret = self.secret.decrypt_share(&share, Some(password))?.encrypt(password.read()?.as_bytes());
-        let secret = Locked::Encrypted(secret.map_err(ExitError::io)?);
-        share_import::store(&config, dir, (share, secret), self.secret.file(), self.json)
+            Input::Shares(shares) => {
+                check_exists(dir)?;
+                self.shares.store(&config, dir, shares, (self.secret.file(), self.json), |share| {
+                    let secret = self.secret.decrypt_share(share, Some(password))?;
+                    secret.encrypt(password.read()?.as_bytes()).map(Locked::Encrypted).map_err(ExitError::io)
+                })
+            }
+        }
     }
 }
 
@@ -120,7 +126,11 @@ fn write(
     json: bool,
 ) -> Result<(), ExitError> {
     check_exists(dir)?;
-    let encrypted = secret.encrypt(password.read()?.as_bytes()).map_err(ExitError::io)?;
+    let password = password.read()?;
+    if let Some(what) = password.unseen() {
+        output::note(&format!("warning: the password of this keystore has {what}; it opens the key only with that"));
+    }
+    let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
     let public_key = secret.public_key();
     let path = file::write(dir, public_key, &encrypted)
         .map_err(|error| ExitError::io(format!("cannot write to {}: {error}", dir.display())))?;

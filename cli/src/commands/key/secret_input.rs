@@ -1,112 +1,84 @@
 //! Reads a secret key in octez's format from standard input or a file, never from an argument.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use node::config::PasswordSource;
 use node::input;
-use node::keys::password::{Password, read_passwords};
-use node::keys::share_file::{Locked, ShareFile};
-use node::peers::invitation::Code;
-use tezos::{DecryptError, EncryptedSecretKey, PublicKeyHash, SecretKey};
+use node::keys::share_file::{self, ShareFile};
+use tezos::printed::line;
+use tezos::{PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
 use super::super::{Exit, ExitError};
+use super::passwords::{Locked, Passwords};
 use super::secret_text::{self, Secret};
 use crate::local::output;
+use crate::local::terminal::SECRET_BYTES_MAX;
+use crate::local::user::open;
 
 /// Where to read a secret key, and its password.
 #[derive(Debug, Default, clap::Args)]
 pub(in crate::commands) struct SecretInput {
-    /// File with the secret key, such as octez's `secret_keys`, or with a share. Default: standard input
+    /// File with the secret key, such as octez's `secret_keys`, or the directory with the shares of this node. Default: standard input
     #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
     file: Option<PathBuf>,
     /// Which key of `secret_keys`, by its name in octez
     #[arg(long = "name", value_name = "NAME")]
     octez_name: Option<String>,
-    /// File with the password of an `encrypted:` key, or with several in lines. Default: the password of the
-    /// keystore, or a prompt
-    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
-    password_file: Option<PathBuf>,
-    /// Ask for the password of an `encrypted:` key
-    #[arg(long, conflicts_with = "password_file")]
-    ask_password: bool,
+    #[command(flatten)]
+    pub(super) passwords: Passwords,
     /// The files, opened by the user who typed the command. That of the node may not read them.
     #[arg(skip)]
-    opened: Opened,
+    opened: Vec<(PathBuf, File)>,
 }
-
-#[derive(Debug, Default)]
-struct Opened {
-    file: Option<File>,
-    password_file: Option<File>,
-}
-
-/// How often to ask for a password.
-const TRIES: u32 = 3;
-/// More than the `secret_keys` of a large baker has.
-const SECRET_BYTES_MAX: usize = 256 * 1024;
 
 /// What a command has read.
 pub(super) enum Input {
     Key(SecretKey),
-    /// It is not decrypted yet.
-    Share(Box<ShareFile>),
+    /// They are not decrypted yet.
+    Shares(Vec<ShareFile>),
 }
 
 impl SecretInput {
     /// Creates it for a command with other options.
     pub(super) fn of(file: Option<PathBuf>, name: Option<String>, password_file: Option<PathBuf>) -> Self {
-        Self { file, octez_name: name, password_file, ..Self::default() }
+        Self { file, octez_name: name, passwords: Passwords::of(password_file), opened: Vec::new() }
     }
 
     pub(super) fn file(&self) -> Option<&Path> {
         self.file.as_deref()
     }
 
-    /// Returns the password in the first line of the password file, if there is one.
-    pub(super) fn first_password(&self) -> Result<Option<Password>, ExitError> {
-        let file = self.password_file.as_ref().zip(self.opened.password_file.as_ref());
-        let passwords = file.map(|(path, file)| read_passwords(path, file)).transpose()?;
-        Ok(passwords.into_iter().flatten().next())
-    }
-
     /// Opens the files. Call this before the process becomes another user.
     pub(super) fn open(&mut self) -> Result<(), ExitError> {
-        let open = |path: &PathBuf| {
-            let file = File::open(path);
-            file.map_err(|error| {
-                ExitError::io(format!("cannot read {}: {}", path.display(), input::with_advice(&error)))
-            })
-        };
-        if let Some(dir) = self.file.as_mut().filter(|path| path.is_dir()) {
-            dir.push("secret_keys");
+        let mut paths = Vec::from_iter(self.file.clone());
+        if let Some(dir) = self.file.as_ref().filter(|path| path.is_dir()) {
+            paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path()).collect();
+            paths.retain(|path| path.extension().is_some_and(|it| it == share_file::EXTENSION));
+            paths.sort();
+            if paths.is_empty() {
+                paths.push(dir.join("secret_keys"));
+            }
         }
-        self.opened = Opened {
-            file: self.file.as_ref().map(open).transpose()?,
-            password_file: self.password_file.as_ref().map(open).transpose()?,
-        };
-        Ok(())
+        self.opened = paths.into_iter().map(|path| open(&path).map(|file| (path, file))).collect::<Result<_, _>>()?;
+        self.passwords.open()
     }
 
-    /// Reads the secret key. `own` is the password of the keystore, if it has one.
+    /// Reads a secret key or shares. `own` is the password of the keystore, if it has one.
     ///
     /// # Errors
-    /// Returns an error if this is not a secret key, or the password is wrong. The error never
-    /// contains the input.
-    pub(super) fn read(&self, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
-        self.key_in(&self.text().map_err(ExitError::io)?, own)
-    }
-
-    /// Does the same, but also accepts a share.
-    pub(super) fn read_any(&self, own: Option<&PasswordSource>) -> Result<Input, ExitError> {
-        let text = self.text().map_err(ExitError::io)?;
-        if !ShareFile::is_in(&text) {
-            return self.key_in(&text, own).map(Input::Key);
+    /// Returns an error if it is neither, or the password is wrong. The error never contains the input.
+    pub(super) fn read(&self, own: Option<&PasswordSource>) -> Result<Input, ExitError> {
+        match self.texts()?.as_slice() {
+            [text] if !ShareFile::is_in(text) => self.key_in(text, own).map(Input::Key),
+            texts => texts
+                .iter()
+                .map(|it| ShareFile::parse(it).map_err(damaged_share))
+                .collect::<Result<_, _>>()
+                .map(Input::Shares),
         }
-        let share = ShareFile::parse(&text).map_err(damaged_share)?;
-        Ok(Input::Share(Box::new(share)))
     }
 
     /// Decrypts a share, and checks that it fits its key.
@@ -115,24 +87,24 @@ impl SecretInput {
         share: &ShareFile,
         own: Option<&PasswordSource>,
     ) -> Result<SecretKey, ExitError> {
-        let Locked::Encrypted(encrypted) = &share.secret else {
+        let share_file::Locked::Encrypted(encrypted) = &share.secret else {
             let what = "this share is sealed by an HSM; use the file that `quorate key split` has written";
             return Err(ExitError::failed(what));
         };
-        let secret = self.decrypt(encrypted, own, "this share")?;
+        let secret = self.passwords.decrypt(encrypted, own, Locked::Share)?;
         share.check(&secret).map_err(damaged_share)?;
         Ok(secret)
     }
 
-    fn key_in(&self, text: &str, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
+    pub(super) fn key_in(&self, text: &str, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
         let (mut name, names) = (self.octez_name.clone(), secret_text::names(text));
         if name.is_none() && names.len() > 1 && io::stdin().is_terminal() {
-            name = Some(output::ask(&format!("Which key ({})? ", names.join(", ")))?);
+            name = Some(output::ask(&format!("Which key ({})? ", line(&names.join(", "))))?);
         }
         let secret = secret_text::find(text, name.as_deref());
-        match secret.map_err(|error| ExitError::failed(format!("no secret key: {error}")))? {
+        match secret.map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))? {
             Secret::Plain(secret) => Ok(secret),
-            Secret::Encrypted(encrypted) => self.decrypt(&encrypted, own, "the key"),
+            Secret::Encrypted(encrypted) => self.passwords.decrypt(&encrypted, own, Locked::Key),
         }
     }
 
@@ -149,9 +121,9 @@ impl SecretInput {
             let secret = match secret.map_err(ExitError::failed)? {
                 Secret::Plain(secret) => secret,
                 Secret::Encrypted(encrypted) => {
-                    let mut input = Self::of(None, None, password_file.map(Path::to_owned));
-                    input.open()?;
-                    input.decrypt(&encrypted, None, "the key")?
+                    let passwords = Passwords::of(password_file.map(Path::to_owned));
+                    passwords.open()?;
+                    passwords.decrypt(&encrypted, None, Locked::Key)?
                 }
             };
             match secret.public_key().hash() {
@@ -183,111 +155,23 @@ impl SecretInput {
         Err(error)
     }
 
-    fn text(&self) -> Result<Zeroizing<String>, String> {
-        let (place, bytes) = match (&self.file, &self.opened.file) {
-            (Some(path), Some(file)) => {
-                let bytes = input::bytes(file, SECRET_BYTES_MAX);
-                (path.display().to_string(), bytes)
-            }
-            _ if io::stdin().is_terminal() => {
-                let question = "paste the secret key (it stays hidden), then press Enter: ";
-                return pasted(question, false).map_err(|error| format!("the terminal cannot be read: {error}"));
-            }
-            _ => {
-                let bytes = input::bytes(io::stdin(), SECRET_BYTES_MAX);
-                ("standard input".to_owned(), bytes)
-            }
+    /// Returns the text of each file, or that of standard input.
+    pub(super) fn texts(&self) -> Result<Vec<Zeroizing<String>>, ExitError> {
+        let read = |place: &dyn std::fmt::Display, from: &mut dyn io::Read| {
+            let text = input::bytes(from, SECRET_BYTES_MAX).and_then(|bytes| input::text(&bytes));
+            text.map_err(|error| ExitError::io(format!("{place} {error}")))
         };
-        let text = bytes.and_then(|bytes| input::text(&bytes));
-        text.map_err(|error| format!("{place} {error}"))
-    }
-
-    fn decrypt(
-        &self,
-        encrypted: &EncryptedSecretKey,
-        own: Option<&PasswordSource>,
-        name: &str,
-    ) -> Result<SecretKey, ExitError> {
-        // octez encrypts a key also if the password is empty.
-        let mut passwords = vec![Password::new(b"")];
-        match (&self.password_file, &self.opened.password_file, own) {
-            (Some(path), Some(file), _) => {
-                passwords.extend(read_passwords(path, file)?);
-                // A change of the password may have been interrupted after this key.
-                passwords.extend(own.and_then(|own| own.read().ok()));
-            }
-            (_, _, Some(own)) if !self.ask_password => passwords.push(own.read()?),
-            _ => {}
+        match self.opened.as_slice() {
+            [] if io::stdin().is_terminal() => Ok(vec![output::pasted(
+                "paste the secret key (it stays hidden), then press Enter: ",
+                secret_text::continues,
+            )?]),
+            [] => Ok(vec![read(&"standard input", &mut io::stdin())?]),
+            files => files.iter().map(|(path, file)| read(&path.display(), &mut &*file)).collect(),
         }
-        let mut opened = open_with(encrypted, &passwords);
-        let may_ask = self.password_file.is_none() && io::stdin().is_terminal();
-        let tries = match may_ask || self.ask_password {
-            true => TRIES,
-            false => 0,
-        };
-        for _ in 0..tries {
-            if opened.is_ok() {
-                break;
-            }
-            passwords = vec![output::password(&format!("password of {name}: "))?];
-            opened = open_with(encrypted, &passwords);
-        }
-        opened.map_err(|error| {
-            let tried = passwords.iter().skip(1);
-            let unseen = tried.filter_map(Password::unseen).next();
-            let next = match (&self.password_file, unseen) {
-                (Some(path), None) => format!("correct the password in {}, and save it as UTF-8", path.display()),
-                (Some(path), Some(what)) => {
-                    format!("a password in {} has {what}; remove that", path.display())
-                }
-                (None, _) if tries > 0 => {
-                    format!("run the command again, with the password of {name}")
-                }
-                (None, _) => "use `--password-file` or `--ask-password`".to_owned(),
-            };
-            let what = match self.password_file {
-                None if tries == 0 => "the secret key is encrypted, and needs its own password".to_owned(),
-                _ => error.to_string(),
-            };
-            ExitError::new(Exit::Password, format!("{what}; {next}"))
-        })
     }
 }
 
 fn damaged_share(what: impl std::fmt::Display) -> ExitError {
     ExitError::failed(format!("this share is damaged: {what}; copy its file again"))
-}
-
-/// Returns whether a `secret_keys` has the secret key with this name, and not the address of a signer.
-pub(in crate::commands) fn has(text: &str, name: &str) -> bool {
-    secret_text::find(text, Some(name)).is_ok()
-}
-
-/// Reads all lines of a pasted key. The shell would show the rest, and keep it in its history.
-pub(in crate::commands) fn pasted(mut question: &str, may_be_empty: bool) -> io::Result<Zeroizing<String>> {
-    let mut text = Zeroizing::new(String::with_capacity(SECRET_BYTES_MAX));
-    loop {
-        let line = Zeroizing::new(rpassword::prompt_password(question)?);
-        text.extend([line.as_str(), "\n"]);
-        if line.is_empty() && (may_be_empty || text.len() > 1) || !secret_text::continues(&text) {
-            return Ok(text);
-        }
-        question = "no complete key yet; paste the rest, or press Enter: ";
-    }
-}
-
-/// Tries several passwords. Returns the last error.
-fn open_with(encrypted: &EncryptedSecretKey, passwords: &[Password]) -> Result<SecretKey, DecryptError> {
-    let mut opened = Err(DecryptError::Password(encrypted.curve()));
-    for password in passwords {
-        if opened.is_err() {
-            opened = password.open(encrypted);
-        }
-        // The password of a share is copied by hand, so its case and dashes do not matter.
-        let text = str::from_utf8(password.as_bytes()).unwrap_or_default();
-        if let (Err(_), Ok(code)) = (&opened, text.parse::<Code>()) {
-            opened = Password::new(Zeroizing::new(code.to_string()).as_bytes()).open(encrypted);
-        }
-    }
-    opened
 }

@@ -11,6 +11,8 @@ use serde::Deserialize;
 use tezos::{EncryptedSecretKey, ParseError, SecretKey};
 use zeroize::Zeroizing;
 
+use super::whole_key::WholeKey;
+
 /// A secret key, as octez has it.
 #[derive(Debug)]
 pub(super) enum Secret {
@@ -30,7 +32,9 @@ struct Entry<'a> {
 const DAMAGED: &str =
     "this is a part of secret_keys, or its JSON is damaged; copy the whole file, or one value without `--name`";
 
-const SHARE: &str = "this is the share of one node, not a whole key; it is only for `quorate key import` into key files, and `quorate key seal`";
+pub(super) const SHARE: &str = "this is the share of one node, not a whole key; give its whole file to `quorate key import` or `quorate key seal` on that node";
+
+const WHOLE: &str = "this is the file with the whole key, which only `quorate key split` reads; nothing was stored. No online machine should have it, so move it to your offline computer";
 
 /// More lines than any console makes of one key.
 const PIECES_MAX: usize = 8;
@@ -39,6 +43,9 @@ const PIECES_MAX: usize = 8;
 pub(super) fn find(text: &str, name: Option<&str>) -> Result<Secret, String> {
     if ShareFile::is_in(text) {
         return Err(SHARE.to_owned());
+    }
+    if WholeKey::is_in(text) {
+        return Err(WHOLE.to_owned());
     }
     let entries = entries(text);
     let names = || names(text).join(", ");
@@ -70,15 +77,14 @@ pub(super) fn names(text: &str) -> Vec<Cow<'_, str>> {
 }
 
 /// Returns whether these may be only the first lines of a text with a secret key.
-pub(super) fn continues(text: &str) -> bool {
-    let text = text.trim();
-    if text.starts_with('[') {
-        return !text.ends_with(']');
-    }
-    if text == "{" || text.contains("\"format\"") {
-        return !text.ends_with('}');
-    }
-    one_in(text).is_err()
+pub(in crate::commands) fn continues(text: &str) -> bool {
+    let is_open = |start, end| text.matches(start).count() > text.matches(end).count();
+    is_open('[', ']') || is_open('{', '}') || !text.contains('}') && one_in(text).is_err()
+}
+
+/// Returns whether a `secret_keys` has the secret key with this name, and not the address of a signer.
+pub(in crate::commands) fn has(text: &str, name: &str) -> bool {
+    find(text, Some(name)).is_ok()
 }
 
 /// Returns the one secret key in a text without names.

@@ -1,126 +1,197 @@
-//! Stores the share of this node, for `quorate key import` and `quorate key seal`.
+//! Stores the shares of this node, for `quorate key import` and `quorate key seal`, and whose requests they sign.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use hsm::KeyName;
-use node::config::{Config, KeystoreConfig};
+use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::keys::share::ShareReport;
 use node::keys::share_file::{self, Locked, ShareFile};
-use node::keys::{NO_BAKERS, sealed};
+use node::keys::shared_keys::SharedKeys;
 use rules::state::{KeyRole, Policy};
-use tezos::{Curve, PublicKeyHash, SecretKey};
+use status::Facts;
+use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey};
 
-use super::keystore::StoredKey;
+use super::delete::files;
+use super::keystore::{StoredKey, reload};
+use super::secret_text::SHARE;
 use super::shares::EXPERIMENTAL;
+use crate::commands::args::{copied, key_hash};
 use crate::local::{AdminClient, output, runtime};
 
-/// Checks that this node may have a share in `dir`. Call it before the password is asked for.
-pub(super) fn check(config: &Config, dir: &Path, share: &ShareFile) -> Result<(), ExitError> {
-    if config.signer.bakers.is_empty() {
-        return Err(ExitError::new(Exit::Config, NO_BAKERS));
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct ShareArgs {
+    /// For shares: the public key that signs your baker's requests. Copy it from the baker's machine, not from a node.
+    /// Repeat it for each key, because these replace all earlier ones
+    #[arg(long, value_name = "PUBLIC_KEY", value_parser = copied::<PublicKey>)]
+    authorized_key: Vec<PublicKey>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("authorized_key", |arg| arg.required(true)))]
+pub(in crate::commands) struct Trust {
+    /// The shared keys, tz4...
+    #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
+    keys: Vec<PublicKeyHash>,
+    #[command(flatten)]
+    args: ShareArgs,
+}
+
+impl Trust {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let config = Config::load(file)?;
+        let has_share = |key: &&PublicKeyHash| share_file::stored(&config.keystores).any(|(_, it)| it.key() == **key);
+        if let Some(key) = self.keys.iter().find(|key| !has_share(key)) {
+            return Err(ExitError::failed(format!("this node has no share of {key}; see `quorate key list`")));
+        }
+        self.args.trust(&config, &self.keys)?;
+        let bakers = status::words::and(self.args.authorized_key.iter().map(PublicKey::hash));
+        output::line(&format!("done: this node signs only for {bakers}"));
+        output::note("run the same on the other nodes, then `quorate key check`");
+        reload(&config)
     }
-    let (holder, key) = (share.holder, share.key());
-    let other_node = |me: u64| {
-        let next = match share.sharing.holders().contains(&me) {
-            true => format!("import node-{me}.share here"),
-            false => format!("split the key again, with {me} in `--nodes`"),
-        };
-        ExitError::failed(format!(
-            "this is the share of node {holder}, and this is node {me}; delete the file from this machine, and {next}"
-        ))
-    };
-    let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
-    // A node that is off notices a wrong share when it starts.
-    let (status, reports) = runtime()?.block_on(async { tokio::join!(node.status(), node.keys()) });
-    let (me, nodes) = status.map_or((None, Vec::new()), |status| (status.me, status.facts.nodes));
-    if let Some(me) = me.filter(|me| *me != holder) {
-        return Err(other_node(me));
+}
+
+impl ShareArgs {
+    /// Stores shares, each with the secret that `lock` returns, and makes a running node load them.
+    pub(super) fn store(
+        &self,
+        config: &Config,
+        dir: &Path,
+        shares: Vec<ShareFile>,
+        (source, json): (Option<&Path>, bool),
+        lock: impl Fn(&ShareFile) -> Result<Locked, ExitError>,
+    ) -> Result<(), ExitError> {
+        let keys: Vec<_> = shares.iter().map(ShareFile::key).collect();
+        if shares.iter().any(|share| shares.first().is_some_and(|first| first.holder != share.holder)) {
+            return Err(ExitError::failed(
+                "this directory has the shares of several nodes; name the file of this node",
+            ));
+        }
+        let is_stored = source
+            .and_then(|it| it.canonicalize().ok())
+            .is_some_and(|it| it.parent() == dir.canonicalize().ok().as_deref());
+        // Before the password is asked for.
+        shares.iter().try_for_each(|share| self.check(config, dir, share, is_stored))?;
+        let locked = shares.into_iter().map(|share| Ok(ShareFile { secret: lock(&share)?, ..share }));
+        for share in locked.collect::<Result<Vec<_>, ExitError>>()? {
+            let path = share.store(dir, source)?;
+            let (holder, report) = (share.holder, ShareReport::new(&share.sharing, share.holder));
+            let what = format!("the share of node {holder} is in {}; {report}", path.display());
+            StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default()).print(&what, json)?;
+        }
+        self.trust(config, &keys)?;
+        if !json {
+            output::note(match is_stored {
+                true => "it now has the password of this keystore",
+                false => {
+                    "when the other nodes have their shares, run `quorate key enroll`, or `quorate key check` if that is done"
+                }
+            });
+            output::note(EXPERIMENTAL);
+        }
+        reload(config)
     }
-    // No id is used twice, and a higher one may be that of the next node.
-    let is_removed = |id: &&u64| nodes.iter().all(|node| node.id != **id) && nodes.iter().any(|node| node.id > **id);
-    let removed = share.sharing.holders().iter().find(is_removed);
-    let enrolled = reports.as_ref().ok().and_then(|reports| reports.enrolled(key));
-    let signs_more = |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
-    if enrolled.is_some_and(|enrolled| signs_more(&enrolled.policy)) {
-        output::note(&format!(
-            "WARNING: a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or \
-             sign a text"
-        ));
-    }
-    let stored = stored(config, key)?;
-    let is_new = stored.iter().all(|(_, it)| it.sharing != share.sharing);
-    for (path, stored) in &stored {
-        let (is_same_split, shown) = (stored.sharing == share.sharing, path.display());
-        let what = match removed {
-            // Two shares on one machine are the whole key.
-            _ if is_same_split && stored.holder != holder => format!(
-                "this is the share of node {holder}, and {shown} is that of node {}; no machine may have two",
-                stored.holder
-            ),
-            Some(removed) if is_new => format!(
-                "this is an old share: it fits that of node {removed}, which was removed; delete all files of that split"
-            ),
-            // Nothing would say which of them is the newer one.
-            _ if !is_same_split && path.parent() != Some(dir) => {
-                format!("{shown} is an earlier share of this key; store the new one in the same keystore")
+
+    fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
+        let trust = |records: &mut SharedKeys| {
+            for key in keys.iter().filter(|_| !self.authorized_key.is_empty()) {
+                records.0.entry(*key).or_default().trust(self.authorized_key.clone());
             }
-            Some(_) | None => continue,
         };
-        return Err(ExitError::failed(what));
+        SharedKeys::update(config, trust).map(drop)
+    }
+
+    /// Checks that this node may have a share in `dir`.
+    fn check(&self, config: &Config, dir: &Path, share: &ShareFile, is_stored: bool) -> Result<(), ExitError> {
+        let (holder, key, records) = (share.holder, share.key(), SharedKeys::load(config)?);
+        if self.authorized_key.is_empty() && records.bakers(&key, &config.signer.bakers).is_empty() {
+            let what = "a share signs only what your baker has asked for; copy the public key that signs its requests \
+                        from the baker's machine, and add `--authorized-key PUBLIC_KEY`";
+            return Err(ExitError::new(Exit::Config, what));
+        }
+        // A node that is off notices a wrong share when it starts.
+        let Facts { me, nodes, .. } = facts(config)?;
+        if let Some(me) = me.filter(|me| *me != holder) {
+            let next = match share.sharing.holders().contains(&me) {
+                true => format!("import that of node-{me} here"),
+                false => format!("split the key again, with {me} in `--nodes`"),
+            };
+            return Err(ExitError::failed(format!(
+                "this is the share of node {holder}, and this is node {me}; delete the file from this machine, and {next}"
+            )));
+        }
+        let stored: Vec<_> = share_file::stored(&config.keystores).filter(|(_, it)| it.key() == key).collect();
+        // No id is used twice, and a higher one may be that of the next node.
+        let is_removed =
+            |id: &&u64| nodes.iter().all(|node| node.id != **id) && nodes.iter().any(|node| node.id > **id);
+        let is_new = stored.iter().all(|(_, it)| it.sharing != share.sharing);
+        if let Some(removed) = share.sharing.holders().iter().find(is_removed).filter(|_| is_new) {
+            return Err(ExitError::failed(format!(
+                "this is an old share: it fits that of node {removed}, which was removed; import the newest one"
+            )));
+        }
+        if let Some(splits) = records.0.get(&key).map(|it| &it.splits).filter(|it| it.retires(share) && !is_stored) {
+            let next = splits.newest.as_ref().map_or(1, |newest| newest.number.saturating_add(1));
+            return Err(ExitError::failed(format!(
+                "this share is of a retired split of {key}; import the newest one. If you have just made it from an older \
+                 copy of the whole key, split that again with `--number {next}`"
+            )));
+        }
+        for (path, stored) in &stored {
+            let (is_same_split, shown) = (stored.sharing == share.sharing, path.display());
+            return Err(ExitError::failed(match is_same_split {
+                // Two shares on one machine are the whole key.
+                true if stored.holder != holder => format!(
+                    "this is the share of node {holder}, and {shown} is that of node {}; no machine may have two",
+                    stored.holder
+                ),
+                // Nothing may say which of them is the newer one.
+                false if path.parent() != Some(dir) => {
+                    format!("{shown} is an earlier share of this key; store the new one in the same keystore")
+                }
+                true | false => continue,
+            }));
+        }
+        warn_of_operations(config, key)
+    }
+}
+
+fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<(), ExitError> {
+    let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
+    let reports = runtime()?.block_on(node.keys()).ok();
+    let signs_more = |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
+    if reports.is_some_and(|reports| reports.enrolled(key).is_some_and(|enrolled| signs_more(&enrolled.policy))) {
+        output::note(&format!(
+            "WARNING: a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or sign a text"
+        ));
     }
     Ok(())
 }
 
-/// Checks that a whole key does not come to a node that has only a share of it.
+/// Returns what the node knows, or nothing if it is off.
+fn facts(config: &Config) -> Result<Facts, ExitError> {
+    let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
+    Ok(runtime()?.block_on(node.status()).unwrap_or_default().facts)
+}
+
+/// Checks that a secret is neither the whole key of a shared one, nor a share.
 pub(super) fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<(), ExitError> {
-    let key = secret.public_key().hash();
-    let mut dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let has_it = |dir: &Path| dir.join(format!("{key}.key")).exists() || sealed::path(dir, &key).exists();
-    if key.curve() != Curve::Bls12_381 || dirs.any(has_it) {
+    let (public_key, key) = (secret.public_key(), secret.public_key().hash());
+    // A key that is here already only gets a new password.
+    if key.curve() != Curve::Bls12_381 || !files(config, key).is_empty() {
         return Ok(());
     }
-    stored(config, key)?.last().map_or(Ok(()), |(path, _)| {
-        Err(ExitError::failed(format!(
-            "this is the whole key of {key}, which no online machine should have; nothing was stored. Delete the file \
-             here, and register a new key if a thief may have read it. To stop sharing the key, first delete {}",
-            path.display()
-        )))
-    })
-}
-
-/// Returns the shares of a key in all keystores.
-fn stored(config: &Config, key: PublicKeyHash) -> Result<Vec<(PathBuf, ShareFile)>, ExitError> {
-    let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let mut all = dirs.filter(|dir| dir.is_dir()).map(share_file::read_all).collect::<Result<Vec<_>, _>>()?.concat();
-    all.retain(|(_, share)| share.key() == key);
-    Ok(all)
-}
-
-/// Stores a share with its newly locked secret, and makes a running node load it.
-pub(super) fn store(
-    config: &Config,
-    dir: &Path,
-    (share, secret): (ShareFile, Locked),
-    source: Option<&Path>,
-    json: bool,
-) -> Result<(), ExitError> {
-    let share = ShareFile { secret, ..share };
-    let path = share.store(dir, source)?;
-    let is_new_password = source.is_some_and(|it| it.canonicalize().ok() == path.canonicalize().ok());
-    let next = match is_new_password {
-        true => "it now has the password of this keystore".to_owned(),
-        false => format!(
-            "delete the file that you copied here. When the other nodes have their shares, run `quorate key enroll {}`, \
-             or `quorate key check` if it is enrolled",
-            share.key()
-        ),
-    };
-    let next = format!(
-        "the share of node {} is in {}; {}\n{next}\n{EXPERIMENTAL}",
-        share.holder,
-        path.display(),
-        ShareReport::new(&share.sharing, share.holder),
-    );
-    StoredKey::new(share.sharing.public_key(), Some(path), &KeyName::default()).report(config, &next, json)
+    for (_, ShareFile { sharing, .. }) in share_file::stored(&config.keystores) {
+        if sharing.holders().iter().any(|holder| sharing.public_share(*holder).as_ref() == Some(public_key)) {
+            return Err(ExitError::failed(SHARE));
+        }
+    }
+    match SharedKeys::load(config)?.0.contains_key(&key) || facts(config)?.shared_keys.contains(&key) {
+        true => Err(ExitError::failed(format!(
+            "{key} is shared, and this is its whole key, which no online machine should have; nothing was stored. Move \
+             it to your offline computer, and register a new key if a thief may have read it here"
+        ))),
+        false => Ok(()),
+    }
 }

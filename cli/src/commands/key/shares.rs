@@ -30,7 +30,7 @@ impl<'a> SharedKey<'a> {
     ) -> Option<Self> {
         let holdings = || nodes.values().filter_map(move |node| node.holdings.get(&key));
         let lasts = || holdings().filter_map(|holding| holding.shares.last());
-        // Offline computers have wrong clocks, so only the order of the imports says which split is newer.
+        // Each node has sorted its shares by their numbers, or without those by the order of the imports.
         let newest = lasts().min_by_key(|share| {
             let is_old = holdings().any(|holding| holding.old().contains(&share.id));
             let count = lasts().filter(|other| other.id == share.id).count();
@@ -79,9 +79,8 @@ impl<'a> SharedKey<'a> {
             let others = self.nodes.keys().filter(|id| has_newest(id) && **id != node);
             let others: Vec<_> = others.map(|id| format!("node {id}")).collect();
             format!(
-                "it lacks the newest share, of the split that was imported last on {}; run `quorate key import --file \
-                 node-{node}.share --ask-password` there",
-                others.join(", ")
+                "it lacks the newest share, of the split that {} has; run `quorate key import --file DIR/node-{node}` there",
+                others.first().map_or("another node", String::as_str)
             )
         } else if !newest.holders.is_subset(self.members) {
             format!("the key is split for a node that is not in the cluster; {}", split())
@@ -89,10 +88,7 @@ impl<'a> SharedKey<'a> {
             // The error is that of another node.
             return None;
         } else if holding.has_whole_key {
-            format!(
-                "it still has the whole key; delete {key}.key or {key}.sealed from its keystore, and run `quorate key \
-                 reload` there"
-            )
+            format!("it still has the whole key; keep a copy offline, then run `quorate key delete {key}` there")
         } else if holding.old().is_empty() {
             return None;
         } else {

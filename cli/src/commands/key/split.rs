@@ -1,8 +1,8 @@
-//! `quorate key split`: splits a tz4 key into one share for each node. It needs no node, and no network.
+//! `quorate key split`: splits tz4 keys into one share for each node. It needs no node, and no network.
 
-use std::collections::BTreeSet;
-use std::io::{self, IsTerminal as _};
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{self, Path, PathBuf};
 
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
@@ -12,10 +12,12 @@ use node::keys::share_file::{Locked, ShareFile};
 use node::peers::invitation::Code;
 use raft_store::disk;
 use serde::Serialize;
-use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature};
+use tezos::printed::shell;
+use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber};
 
 use super::secret_input::SecretInput;
 use super::shares::EXPERIMENTAL;
+use super::whole_key::WholeKey;
 use crate::local::output;
 
 #[derive(Debug, clap::Args)]
@@ -26,46 +28,62 @@ pub(in crate::commands) struct Split {
     /// How many nodes must sign. Default: a majority
     #[arg(long, value_name = "N")]
     threshold: Option<usize>,
-    /// New or empty directory for the files
+    /// New or empty directory for the shares. Each node gets a directory in it
     #[arg(long, default_value = "split", value_name = "DIR", value_parser = crate::path_argument::parser())]
     out: PathBuf,
-    /// File with the key to split, such as `whole.key` of an earlier split, or octez's `secret_keys`. Default: a new key
+    /// New file for the whole key, outside that directory. Its password is generated
+    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+    whole_key: Option<PathBuf>,
+    /// Create a companion key too
+    #[arg(long, requires = "whole_key", conflicts_with_all = ["key", "role"])]
+    companion: bool,
+    /// File with the key to split: the whole key of an earlier split, or octez's `secret_keys`. Default: a new key
     #[arg(long, alias = "file", value_name = "FILE", value_parser = crate::path_argument::parser())]
     key: Option<PathBuf>,
     /// Which key of `secret_keys`, by its name in octez
     #[arg(long, value_name = "NAME", requires = "key")]
     name: Option<String>,
-    /// File with the password of the whole key. Default: a prompt
+    /// File with the password of `--key`. Default: a prompt
     #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
     password_file: Option<PathBuf>,
+    /// Number of this split, if a node asks for one. Default: the next one of the whole key
+    #[arg(long, value_name = "N")]
+    number: Option<u32>,
     /// How your baker will use the key, for the commands that register it. Default for a new key: consensus
-    #[arg(long)]
-    role: Option<Role>,
-    /// Print JSON, with the passwords of the shares
+    #[arg(long, value_parser = ["consensus", "companion"])]
+    role: Option<String>,
+    /// Print JSON, with the passwords
     #[arg(long)]
     json: bool,
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Role {
-    Consensus,
-    Companion,
-}
+/// The minimum length of a chosen password, and the number of different characters in it.
+const PASSWORD_MIN: (usize, usize) = (12, 6);
 
 /// What the command has made.
 #[derive(Serialize)]
 struct Made {
-    public_key_hash: PublicKeyHash,
-    public_key: PublicKey,
-    proof_of_possession: Signature,
+    #[serde(flatten)]
+    key: MadeKey,
+    companion: Option<MadeKey>,
     threshold: usize,
-    shares: Vec<MadeShare>,
-    /// Only for a new key.
+    /// Only if it is new.
     whole_key_file: Option<PathBuf>,
+    whole_key_password: Option<String>,
     experimental: bool,
 }
 
-/// Each has its own password, so a node that sees the medium with all files still gets only one share.
+#[derive(Serialize)]
+struct MadeKey {
+    public_key_hash: PublicKeyHash,
+    public_key: PublicKey,
+    proof_of_possession: Signature,
+    shares: Vec<MadeShare>,
+    #[serde(skip)]
+    signers: ShareReport,
+}
+
+/// Each node has a separate password, so one that sees the medium with all files still gets only its shares.
 #[derive(Serialize)]
 struct MadeShare {
     node: u64,
@@ -77,32 +95,43 @@ impl Split {
     pub(super) fn run(self) -> Result<(), ExitError> {
         let (holders, threshold) = self.holders()?;
         check_empty(&self.out)?;
+        self.check_place()?;
         let mut input = SecretInput::of(self.key.clone(), self.name.clone(), self.password_file.clone());
         input.open()?;
-        let (key, password) = match self.key {
-            Some(_) => (input.read(None)?, None),
-            None => (SecretKey::generate(Curve::Bls12_381).map_err(ExitError::io)?, Some(new_password(&input)?)),
-        };
-        let (sharing, secrets) = Sharing::split(&key, threshold, &holders).map_err(invalid)?;
-        let public_key = key.public_key();
-        let proof = key.prove_possession(public_key.as_raw()).ok_or_else(|| invalid(SharingError::Curve))?;
+        let (keys, mut whole) = self.keys(&input)?;
+        let (mut new_file, mut whole_key_password) = (self.whole_key.clone(), None);
+        let last = whole.as_ref().map_or(0, |whole| whole.splits);
+        if new_file.is_some() {
+            whole = Some(WholeKey::new(&keys, whole_key_password.insert(password()?).as_bytes(), false)?);
+        } else if self.key.is_none() {
+            whole = Some(WholeKey::new(&keys, chosen_password(&input)?.as_bytes(), true)?);
+            new_file = Some(self.out.join("whole.key"));
+        }
+        let number = last.saturating_add(1).max(self.number.unwrap_or_default().into());
+        let number = Some(number).filter(|_| whole.is_some() || self.number.is_some());
         disk::create_dir(&self.out).map_err(ExitError::io)?;
-        // First, because shares without it could not be made again.
-        let whole = password.map(|password| write_whole(&self.out, &key, &password));
-        let whole_key_file = whole.transpose()?;
-        let shares = secrets.iter().map(|(node, secret)| write_share(&self.out, (&sharing, &proof), *node, secret));
-        let made = Made {
-            public_key_hash: public_key.hash(),
-            public_key: public_key.clone(),
-            shares: shares.collect::<Result<_, _>>()?,
-            proof_of_possession: proof,
-            threshold,
-            whole_key_file,
-            experimental: true,
-        };
+        // First, because shares without it could not be made again, and no number may be used twice.
+        if let Some((whole, path)) = whole.as_mut().zip(new_file.as_ref().or(self.key.as_ref())) {
+            whole.splits = number.unwrap_or_default();
+            whole.write(&path.canonicalize().unwrap_or_else(|_new| path.clone()))?;
+        }
+        let is_flat = whole.is_none_or(|whole| whole.chosen_password);
+        let passwords = holders.iter().map(|node| Ok((*node, password()?))).collect::<Result<_, ExitError>>()?;
+        let mut made = keys.iter().map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
+        let key = made.next().ok_or_else(|| invalid(SharingError::Curve))??;
+        let companion = made.next().transpose()?;
+        let made = Made { key, companion, threshold, whole_key_file: new_file, whole_key_password, experimental: true };
+        let commands = self.commands(&made)?;
         match self.json {
             true => output::json(&made)?,
-            false => self.print(&made, &sharing),
+            false => self.print(&made, is_flat, &commands),
+        }
+        if is_flat {
+            output::note(&format!(
+                "WARNING: keep the whole key apart from the shares, and never delete it. For a separate file with a generated \
+                 password, split it again with `--key {} --whole-key NEW_FILE`",
+                made.whole_key_file.iter().chain(&self.key).map(shell).next().unwrap_or_default()
+            ));
         }
         output::note(EXPERIMENTAL);
         Ok(())
@@ -123,43 +152,120 @@ impl Split {
         Err(ExitError::new(Exit::Config, what))
     }
 
-    fn print(&self, made: &Made, sharing: &Sharing) {
-        let Made { public_key, proof_of_possession: proof, .. } = made;
-        output::line(&format!("{}  {public_key}", made.public_key_hash));
-        output::line(&ShareReport::new(sharing, 0).to_string());
-        output::line(&format!("proof of possession: {proof}"));
-        for share in &made.shares {
-            output::line(&format!("{}  password: {}", share.file.display(), share.password));
-        }
-        output::note(
-            "\nWrite down these passwords. Give each node its own file and password, and no other. There, run:\n\n    \
-             quorate key import --file FILE --ask-password\n",
-        );
-        output::note(&match &made.whole_key_file {
-            Some(file) => format!(
-                "This is a new key. {} has all of it, under your password. Keep it offline: you need it to replace a node.\n",
-                file.display()
-            ),
-            None => {
-                "Keep the whole key offline: you need it to replace a node. When all nodes have their shares, run\n\
-                     `quorate key check`. It deletes old shares, and says what else is left to do.\n"
-                    .to_owned()
-            }
-        });
-        let role = match self.role {
-            None if self.key.is_some() => return,
-            None | Some(Role::Consensus) => "consensus",
-            Some(Role::Companion) => "companion",
+    /// Checks that the whole key gets a separate place, and replaces no other one.
+    fn check_place(&self) -> Result<(), ExitError> {
+        let real = |path: &Path| {
+            let whole = path::absolute(path).unwrap_or_default();
+            let known =
+                whole.ancestors().find_map(|dir| Some(dir.canonicalize().ok()?.join(whole.strip_prefix(dir).ok()?)));
+            known.unwrap_or_default()
         };
-        // Not a name in the wallet: for a remote key, octez stores whichever public key a node sends.
-        output::note(&format!(
-            "When the cluster can sign with it, register it with your manager key:\n\n    \
-             octez-client set {role} key for MY_BAKER to text:unencrypted:{public_key} --{role}-key-pop {proof}\n"
-        ));
-        if role == "consensus" && self.key.is_none() {
-            output::note(
-                "A tz4 baker also needs a companion key. Run this again with `--role companion`, and another `--out`.\n",
+        let what = match (&self.whole_key, &self.key, &self.password_file) {
+            (None, None, None) => {
+                "name a file for the whole key, on a medium that stays offline, with `--whole-key FILE`"
+            }
+            (Some(file), ..) if file.symlink_metadata().is_ok() => {
+                "the file of `--whole-key` exists already; to split its key again, use `--key` instead"
+            }
+            (Some(file), ..) if real(file).starts_with(real(&self.out)) => {
+                "the whole key must not travel with the shares; choose a file outside `--out`"
+            }
+            (Some(_), None, Some(_)) => "the password of `--whole-key` is generated; leave out `--password-file`",
+            _ => return Ok(()),
+        };
+        Err(ExitError::new(Exit::Config, what))
+    }
+
+    /// Returns the keys to split, and their file if it is ours.
+    fn keys(&self, input: &SecretInput) -> Result<(Vec<SecretKey>, Option<WholeKey>), ExitError> {
+        if self.key.is_none() {
+            let new = (0..=u8::from(self.companion)).map(|_| SecretKey::generate(Curve::Bls12_381));
+            return Ok((new.collect::<Result<_, _>>().map_err(ExitError::io)?, None));
+        }
+        let text = input.texts()?.swap_remove(0);
+        if WholeKey::is_in(&text) {
+            let whole = WholeKey::parse(&text)?;
+            return Ok((whole.open(&input.passwords)?, Some(whole)));
+        }
+        let key = Some(input.key_in(&text, None)?).filter(|key| key.public_key().curve() == Curve::Bls12_381);
+        Ok((vec![key.ok_or_else(|| invalid(SharingError::Curve))?], None))
+    }
+
+    /// Writes the file of each node, and opens it again as that node will.
+    fn write_shares(
+        &self,
+        key: &SecretKey,
+        (threshold, number): (usize, Option<u64>),
+        passwords: &BTreeMap<u64, String>,
+        is_flat: bool,
+    ) -> Result<MadeKey, ExitError> {
+        let (sharing, secrets) =
+            Sharing::split(key, threshold, &passwords.keys().copied().collect()).map_err(invalid)?;
+        let (public_key, hash) = (key.public_key().clone(), key.public_key().hash());
+        let possession = key.prove_possession(public_key.as_raw()).ok_or_else(|| invalid(SharingError::Curve))?;
+        let split = number.map(|number| SplitNumber::new(key, sharing.id(), number));
+        let mut shares = Vec::new();
+        for ((node, password), secret) in passwords.clone().into_iter().zip(secrets.values()) {
+            let file =
+                self.out.join(if is_flat { format!("node-{node}.share") } else { format!("node-{node}/{hash}.share") });
+            file.parent().map_or(Ok(()), disk::create_dir).map_err(ExitError::io)?;
+            let secret = Locked::Encrypted(secret.encrypt(password.as_bytes()).map_err(ExitError::io)?);
+            let (sharing, possession, split) = (sharing.clone(), possession.clone(), split.clone());
+            ShareFile { sharing, holder: node, possession, split, secret }.write(&file)?;
+            let read = input::file(&file, WRITTEN_BYTES_MAX).and_then(|text| ShareFile::parse(&text));
+            read.map_err(ExitError::io)?.decrypt(&file, &Password::new(password.as_bytes()))?;
+            shares.push(MadeShare { node, file, password });
+        }
+        let signers = ShareReport::new(&sharing, 0);
+        Ok(MadeKey { public_key_hash: hash, public_key, proof_of_possession: possession, shares, signers })
+    }
+
+    /// Returns the commands that put new keys to use, and writes them to `commands.txt`.
+    fn commands(&self, made: &Made) -> Result<String, ExitError> {
+        let Some(role) = self.role.as_deref().or_else(|| self.key.is_none().then_some("consensus")) else {
+            return Ok("When all nodes have their shares, run `quorate key check`. It deletes old shares.\n".to_owned());
+        };
+        let (mut imports, mut registers) = (String::new(), String::new());
+        for (role, key) in [(role, &made.key)].into_iter().chain(made.companion.iter().map(|key| ("companion", key))) {
+            let MadeKey { public_key_hash: hash, public_key, proof_of_possession: proof, .. } = key;
+            imports += &format!("octez-client import secret key quorate-{role} http://127.0.0.1:6732/{hash}\n");
+            // Not a name in the wallet: for a remote key, octez stores whichever public key a node sends.
+            registers += &format!(
+                "octez-client set {role} key for MY_BAKER to text:unencrypted:{public_key} --{role}-key-pop {proof}\n"
             );
+        }
+        let more = made
+            .companion
+            .as_ref()
+            .map_or_else(|| format!("--role {role}"), |it| format!("--companion {}", it.public_key_hash));
+        let commands = format!(
+            "# On one node, when all have their shares:\nquorate key enroll {} {more} --head OCTEZ_NODE\n\n\
+             # As the user of your baker, before you restart it:\n{imports}\n# With your manager key:\n{registers}",
+            made.key.public_key_hash
+        );
+        disk::write_atomically(&self.out.join("commands.txt"), &[commands.as_bytes()]).map_err(ExitError::io)?;
+        Ok(format!("Then these commands, which are also in {}:\n\n{commands}", self.out.join("commands.txt").display()))
+    }
+
+    fn print(&self, made: &Made, is_flat: bool, commands: &str) {
+        for key in [&made.key].into_iter().chain(&made.companion) {
+            let MadeKey { public_key_hash: hash, public_key, proof_of_possession: proof, signers, .. } = key;
+            output::line(&format!("{hash}  {public_key}\n{signers}\nproof of possession: {proof}"));
+        }
+        let shares =
+            made.key.shares.iter().map(|it| (it.file.parent().filter(|_| !is_flat).unwrap_or(&it.file), &it.password));
+        for (path, password) in shares.chain(made.whole_key_file.as_deref().zip(made.whole_key_password.as_ref())) {
+            output::line(&format!("{}  password: {password}", path.display()));
+        }
+        output::note(&format!(
+            "\nWrite down these passwords. Keep the whole key offline, with a second copy: you need it to replace a node.\n\
+             Give each node only its own shares and password. There, run:\n\n    \
+             quorate key import --file node-ID{}{}\n\n{commands}",
+            if is_flat { ".share" } else { "" },
+            if self.key.is_none() { " --authorized-key PUBLIC_KEY" } else { "" },
+        ));
+        if self.key.is_none() && self.role.is_none() && !self.companion {
+            output::note("A tz4 baker also needs a companion key. `--companion` creates both.\n");
         }
     }
 }
@@ -191,46 +297,25 @@ fn check_empty(dir: &Path) -> Result<(), ExitError> {
     }
 }
 
-fn new_password(input: &SecretInput) -> Result<Password, ExitError> {
-    if let Some(password) = input.first_password()? {
-        return Ok(password);
-    }
-    if !io::stdin().is_terminal() {
-        let what = "the whole key needs a password, and there is no terminal; use `--password-file`";
-        return Err(ExitError::new(Exit::Password, what));
-    }
-    let password = output::password("new password of the whole key: ")?;
-    match output::password("the same again: ")?.as_bytes() == password.as_bytes() {
-        true => Ok(password),
-        false => Err(ExitError::new(Exit::Password, "the passwords differ; nothing was written")),
-    }
+fn password() -> Result<String, ExitError> {
+    Ok(Code::random().map_err(ExitError::io)?.to_string())
 }
 
-fn write_whole(dir: &Path, key: &SecretKey, password: &Password) -> Result<PathBuf, ExitError> {
-    let path = dir.join("whole.key");
-    let line = format!("{}\n", key.encrypt(password.as_bytes()).map_err(ExitError::io)?);
-    disk::write_atomically(&path, &[line.as_bytes()]).map_err(ExitError::io)?;
-    Ok(path)
-}
-
-/// Writes the file of one node, and opens it again as that node will.
-fn write_share(
-    dir: &Path,
-    (sharing, proof): (&Sharing, &Signature),
-    node: u64,
-    secret: &SecretKey,
-) -> Result<MadeShare, ExitError> {
-    let password = Code::random().map_err(ExitError::io)?.to_string();
-    let encrypted = secret.encrypt(password.as_bytes()).map_err(ExitError::io)?;
-    let share = ShareFile {
-        sharing: sharing.clone(),
-        holder: node,
-        possession: proof.clone(),
-        secret: Locked::Encrypted(encrypted),
+/// Returns the password that a script for version 0.6.0 has chosen. Its owner must be able to type it, years later.
+fn chosen_password(input: &SecretInput) -> Result<Password, ExitError> {
+    let mut lines = input.passwords.read()?;
+    let password = lines.pop().unwrap_or_else(|| Password::new(b""));
+    let (bytes, (length, kinds)) = (password.as_bytes(), PASSWORD_MIN);
+    let what = match password.unseen() {
+        _ if !lines.is_empty() => "several lines".to_owned(),
+        Some(what) => what.to_owned(),
+        None if bytes.len() >= length && BTreeSet::from_iter(bytes).len() >= kinds => return Ok(password),
+        None => format!("fewer than {length} characters, or too few different ones"),
     };
-    let file = dir.join(format!("node-{node}.share"));
-    share.write(&file)?;
-    let read = input::file(&file, WRITTEN_BYTES_MAX).and_then(|text| ShareFile::parse(&text));
-    read.map_err(ExitError::io)?.decrypt(&file, &Password::new(password.as_bytes()))?;
-    Ok(MadeShare { node, file, password })
+    Err(ExitError::new(
+        Exit::Password,
+        format!(
+            "the new password has {what}, so nothing was written; for a generated one, use `--whole-key FILE` instead"
+        ),
+    ))
 }

@@ -1,28 +1,28 @@
 //! All secret keys of this node.
 
+mod files;
 mod shares;
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rules::state::{SignatureMode, State};
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::watch;
 
-use super::error::join;
-use super::file::{self, FileSigner};
+use self::files::Opened;
 use super::pin::PinSource;
 use super::sealed_store::SealedKeys;
-use super::share::{self, Shares};
+use super::share::Shares;
+use super::shared_keys::SharedKeys;
 use super::token::{TokenKeys, token_config};
-use super::{KeyStatus, Keystore, KeystoreProblems, SignError, Signer, Signers, sealed, share_file};
-use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
+use super::{KeyStatus, Keystore, KeystoreProblems, SignError, Signer, Signers};
+use crate::config::{Config, KeystoreConfig};
 use crate::exit::{Exit, ExitError};
-pub use shares::NO_BAKERS;
+pub use shares::no_bakers;
 
 /// All secret keys of this node.
 #[derive(Default)]
@@ -34,6 +34,11 @@ pub struct Keyring {
     shares: RwLock<Shares>,
     /// `bakers` of this node's configuration.
     bakers: Vec<PublicKey>,
+    /// Where [`Self::records`] are stored.
+    home: Option<Config>,
+    records: RwLock<SharedKeys>,
+    remembering: Mutex<()>,
+    opened: Mutex<Opened>,
     /// The id of this node, once it is in a cluster.
     node: OnceLock<u64>,
     /// The other keystores. Empty until [`Self::start`].
@@ -58,11 +63,13 @@ impl Keyring {
 
     /// Does what [`Self::load`] does, but also returns the keyring if some files cannot be opened.
     pub fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
-        let (signers, shares, opened) = open_files(config);
+        let mut known = Opened::default();
+        let (signers, shares, opened) = known.open(config);
         let keyring = Self {
             config: config.to_vec(),
             files: RwLock::new(signers),
             shares: RwLock::new(shares),
+            opened: Mutex::new(known),
             ..Self::default()
         };
         (keyring, opened)
@@ -109,8 +116,12 @@ impl Keyring {
     /// Returns all errors of key files. Then nothing has changed.
     pub fn reload(&self, retry_pins: bool, timeout: Duration) -> Result<KeystoreProblems, ExitError> {
         if !self.config.is_empty() {
-            let (files, shares, opened) = open_files(&self.config);
+            let (mut known, _one_at_a_time) = (self.opened.lock(), self.remembering.lock());
+            let (files, shares, opened) = known.open(&self.config);
             opened?;
+            if let Some(home) = &self.home {
+                *self.records.write() = SharedKeys::load(home)?;
+            }
             // First, so that a key whose file has given way to a share is never missing.
             *self.shares.write() = shares;
             *self.files.write() = files;
@@ -136,7 +147,15 @@ impl Keyring {
         }
         self.changes.send_replace(());
         problems.warnings.extend(self.share_problems());
+        let whole = Vec::from_iter(self.whole_keys().filter(|_| !self.records.read().0.is_empty()));
+        let whole = (!whole.is_empty()).then(|| status::words::and(whole));
+        problems.warnings.extend(whole.map(|keys| format!("it has the whole key of {keys}; see `quorate key check`")));
         Ok(problems)
+    }
+
+    /// Checks that a start could open the files, and changes no key.
+    pub fn check_files(&self) -> Result<(), ExitError> {
+        self.opened.lock().open(&self.config).2
     }
 
     /// Returns whether this node can sign with each of these keys, as `state` has them enrolled.
@@ -216,67 +235,4 @@ impl Keyring {
     fn stores(&self) -> &[Box<dyn Keystore>] {
         self.stores.get().map(Vec::as_slice).unwrap_or_default()
     }
-}
-
-/// Opens all key files, and checks the configuration of the other keystores.
-fn open_files(config: &[KeystoreConfig]) -> (Signers, Shares, Result<(), ExitError>) {
-    let (mut signers, mut shares) = (Signers::new(), Shares::new());
-    let mut errors = Vec::new();
-    for keystore in config {
-        let opened = match keystore {
-            KeystoreConfig::File { dir, password } => {
-                open_dir(dir, password, &mut signers).and_then(|()| open_shares(dir, password, &mut shares))
-            }
-            KeystoreConfig::Pkcs11(token) => check_token(token),
-            KeystoreConfig::Sealed { dir, token, .. } => {
-                errors.extend(sealed::list(dir).err());
-                check_token(token)
-            }
-        };
-        errors.extend(opened.err());
-    }
-    (signers, shares, join(&errors))
-}
-
-fn open_dir(dir: &Path, password: &PasswordSource, signers: &mut Signers) -> Result<(), ExitError> {
-    let files = file::list(dir, file::EXTENSION)?;
-    // An empty directory needs no password: the node may start before it has a key.
-    if files.is_empty() {
-        return Ok(());
-    }
-    let password = password.read()?;
-    let mut errors = Vec::new();
-    for path in files {
-        match FileSigner::open(&path, &password) {
-            Ok(signer) => {
-                let key = signer.public_key().hash();
-                if signers.insert(key, Arc::new(signer)).is_some() {
-                    let what = format!("{key} is in two key directories; remove {}", path.display());
-                    errors.push(ExitError::new(Exit::Config, what));
-                }
-            }
-            Err(error) => errors.push(error),
-        }
-    }
-    join(&errors)
-}
-
-fn open_shares(dir: &Path, password: &PasswordSource, shares: &mut Shares) -> Result<(), ExitError> {
-    for (path, file) in share_file::read_all(dir)? {
-        share::add(shares, Arc::new(file.decrypt(&path, &password.read()?)?));
-    }
-    Ok(())
-}
-
-/// Checks what no later attempt can repair: the path of the module, and the source of the PIN.
-fn check_token(token: &TokenSource) -> Result<(), ExitError> {
-    let module = File::open(&token.module).err().map(|error| {
-        let module = token.module.display();
-        let what =
-            format!("cannot open the PKCS#11 module {module}: {error}; install it, or correct `module` in node.toml");
-        ExitError::new(Exit::Config, what)
-    });
-    let pin = token.pin.as_ref().and_then(|pin| pin.read().err());
-    let errors: Vec<_> = module.into_iter().chain(pin).collect();
-    join(&errors)
 }

@@ -4,24 +4,83 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_store::replica::Replica;
+use raft_store::state_machine::run_blocking;
 use rules::state::Policy;
-use tezos::{Digest, PublicKey, PublicKeyHash};
+use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 
 use super::Keyring;
-use crate::config::KeystoreConfig;
+use crate::config::{Config, KeystoreConfig};
 use crate::exit::ExitError;
 use crate::keys::share::{self, Holding, Holdings, Share};
+use crate::keys::shared_keys::SharedKeys;
 use crate::keys::{SignError, share_file};
 
-/// Why a node without `bakers` uses no share.
-pub const NO_BAKERS: &str = "a shared key signs only what your baker has asked for; write the public key that signs its \
-                             requests into node.toml, as `bakers = [\"edpk...\"]` under [signer], and restart the node";
+/// Says why a node that trusts no request key uses no share.
+pub fn no_bakers(key: &PublicKeyHash) -> String {
+    format!("a shared key signs only what your baker has asked for; {}", trust(key))
+}
+
+/// The command has no key from the cluster's state, because a hacked node can write that.
+fn trust(key: &PublicKeyHash) -> String {
+    format!(
+        "copy the public key that signs its requests from the baker's machine, and run `quorate key trust {key} \
+         --authorized-key PUBLIC_KEY` on this node"
+    )
+}
 
 impl Keyring {
     /// Sets the keys whose requests the shares may sign.
     #[must_use]
     pub fn with_bakers(self, bakers: Vec<PublicKey>) -> Self {
         Self { bakers, ..self }
+    }
+
+    /// Reads what this node remembers of shared keys, and keeps that in its data directory.
+    pub fn with_records(self, config: &Config) -> Result<Self, ExitError> {
+        *self.records.write() = SharedKeys::load(config)?;
+        Ok(Self { home: Some(config.clone()), ..self.with_bakers(config.signer.bakers.clone()) })
+    }
+
+    /// Returns what this node remembers of shared keys.
+    pub fn records(&self) -> SharedKeys {
+        self.records.read().clone()
+    }
+
+    pub(crate) fn knows_as_shared(&self, key: &PublicKeyHash) -> bool {
+        self.records.read().0.contains_key(key)
+    }
+
+    /// Changes the records. The file is written only if they differ.
+    fn remember(&self, change: impl Fn(&mut SharedKeys)) -> Result<(), ExitError> {
+        let _one_at_a_time = self.remembering.lock();
+        let mut records = self.records();
+        change(&mut records);
+        if records == *self.records.read() {
+            return Ok(());
+        }
+        // A revocation counts also while the disk is full.
+        *self.records.write() = records;
+        if let Some(home) = &self.home {
+            *self.records.write() = run_blocking(|| SharedKeys::update(home, change))?;
+        }
+        Ok(())
+    }
+
+    /// Follows the authorized keys in the state, and notes the splits that other nodes know.
+    pub(crate) fn follow(&self, replica: &Replica, splits: &[(PublicKeyHash, SplitNumber)]) {
+        let stored = self.remember(|records| {
+            let state = replica.state();
+            for (hash, split) in splits {
+                let known = records.0.get(hash).and_then(|record| record.splits.newest.as_ref());
+                let is_newer = known.is_none_or(|known| known.number < split.number);
+                if is_newer && state.keys.get(hash).is_some_and(|key| split.is_of(&key.public_key)) {
+                    records.0.entry(*hash).or_default().splits.add(Some(split.clone()));
+                }
+            }
+            records.follow(&state, &self.bakers);
+        });
+        stored.unwrap_or_else(|error| tracing::error!(%error, "cannot store what is known of shared keys"));
     }
 
     /// Adds shares that are in no file.
@@ -38,9 +97,14 @@ impl Keyring {
         self.node.set(id).ok();
     }
 
-    /// Returns the keys whose requests the shares may sign.
-    pub fn bakers(&self) -> &[PublicKey] {
-        &self.bakers
+    /// Returns the keys whose requests the share of a key may sign.
+    pub fn bakers(&self, key: &PublicKeyHash) -> Vec<PublicKey> {
+        self.records.read().bakers(key, &self.bakers)
+    }
+
+    /// Returns the keys that this node can sign with alone.
+    pub fn whole_keys(&self) -> impl Iterator<Item = PublicKeyHash> {
+        self.public_keys().into_iter().map(|key| key.hash()).filter(|key| self.find(key).is_ok())
     }
 
     /// Returns whether this node has a share of a key, and not the whole key.
@@ -58,7 +122,7 @@ impl Keyring {
             Some(other) if shares.is_empty() => {
                 Err(SignError::new(format!("this node has only the share of node {other}")))
             }
-            Some(_) if self.bakers.is_empty() => Err(SignError::new(NO_BAKERS)),
+            Some(_) if self.bakers(key).is_empty() => Err(SignError::new(no_bakers(key))),
             Some(_) => Ok(shares),
         }
     }
@@ -66,28 +130,30 @@ impl Keyring {
     /// Returns what this node has of a key, if any request could pass both this policy and `bakers`.
     pub fn usable_holding(&self, key: &PublicKeyHash, policy: &Policy) -> Option<Holding> {
         let authorized = &policy.authorized_keys;
-        let fits = authorized.is_empty() || authorized.iter().any(|one| self.bakers.contains(one));
+        let fits = authorized.is_empty() || authorized.iter().any(|one| self.bakers(key).contains(one));
         self.holding(key).filter(|_| fits && self.shares(key).is_ok())
     }
 
     /// Checks that the requests which octez signs for this policy are those that the shares sign.
     pub(super) fn check_shared(&self, key: &PublicKeyHash, policy: Option<&Policy>) -> Result<(), SignError> {
         self.shares(key)?;
-        if let Some(own) = self.bakers.iter().find(|baker| self.find(&baker.hash()).is_ok()) {
+        let bakers = self.bakers(key);
+        if let Some(own) = bakers.iter().find(|baker| self.find(&baker.hash()).is_ok()) {
             return Err(SignError::new(format!(
-                "this node has the secret key of {own}, which is in `bakers`, so it could pass as your baker; create \
+                "this node has the secret key of {own}, which signs requests, so it could pass as your baker; create \
                  another key on the baker's machine"
             )));
         }
         let Some(authorized) = policy.map(|policy| &policy.authorized_keys) else {
             return Ok(());
         };
-        let options = self.bakers.iter().map(|baker| format!(" --authorized-key {baker}"));
+        let options = bakers.iter().map(|baker| format!(" --authorized-key {baker}"));
         let edit = format!("`quorate key edit {key}{}`", options.collect::<String>());
-        match authorized.iter().find(|one| !self.bakers.contains(one)) {
+        match authorized.iter().find(|one| !bakers.contains(one)) {
             Some(other) => Err(SignError::new(format!(
-                "the authorized key {other} is not in `bakers` of this node. If your baker has that key, write it \
-                 into node.toml there, and restart the node. Only if your baker has the keys of `bakers`, run {edit}"
+                "this node does not trust the authorized key {other}. If your baker has a new key, {}. Only if it \
+                 has the keys in this command, run {edit}",
+                trust(key)
             ))),
             None if authorized.is_empty() => Err(SignError::new(format!(
                 "the key has no authorized key, so octez does not sign its requests; run {edit}"
@@ -111,8 +177,20 @@ impl Keyring {
         keys.filter_map(|key| Some((key, self.holding(&key)?))).collect()
     }
 
+    /// Returns the keys whose newest share here is not of their newest split.
+    pub(crate) fn retired(&self) -> Vec<PublicKeyHash> {
+        let newest = |key| self.records.read().0.get(&key)?.splits.newest.as_ref().map(|split| split.id);
+        let lacks =
+            |(key, holding): &(_, Holding)| newest(*key).is_some_and(|id| holding.shares.iter().all(|it| it.id != id));
+        self.holdings().into_iter().filter(lacks).map(|(key, _)| key).collect()
+    }
+
     /// Deletes the shares of these splits, on disk and in memory. Blocks like [`Self::reload`].
     pub(crate) fn delete_shares(&self, ids: &BTreeSet<Digest>, timeout: Duration) -> Result<(), ExitError> {
+        for (key, holding) in self.holdings() {
+            let old = holding.old();
+            self.remember(|records| records.0.entry(key).or_default().splits.deleted.extend(old.intersection(ids)))?;
+        }
         let mut dirs = self.config.iter().filter_map(KeystoreConfig::dir);
         dirs.try_for_each(|dir| share_file::delete(dir, ids))?;
         self.reload(false, timeout).map(drop)
@@ -120,19 +198,13 @@ impl Keyring {
 
     /// Lists what an operator must still do about the shares.
     pub(super) fn share_problems(&self) -> Vec<String> {
-        let holdings = self.holdings();
-        let no_bakers = (self.bakers.is_empty() && !holdings.is_empty()).then(|| NO_BAKERS.to_owned());
-        let left = holdings.iter().filter_map(|(key, holding)| {
-            let what = match holding.has_whole_key {
-                true => "the whole key",
-                false if holding.old().is_empty() => return None,
-                false => "an old share",
-            };
-            Some(format!(
-                "this node has {what} of {key} beside its share; when every node has its share, run `quorate key check`"
-            ))
+        let left = self.holdings().into_iter().filter_map(|(key, holding)| match self.bakers(&key).is_empty() {
+            true => Some(no_bakers(&key)),
+            false => (!holding.old().is_empty()).then(|| {
+                format!("this node has an old share of {key}; when every node has the new one, run `quorate key check`")
+            }),
         });
-        no_bakers.into_iter().chain(left).collect()
+        left.collect()
     }
 
     fn all_shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {

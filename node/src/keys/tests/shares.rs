@@ -16,6 +16,7 @@ fn split(whole: &SecretKey) -> BTreeMap<u64, ShareFile> {
     let file = |holder, secret: SecretKey| ShareFile {
         sharing: sharing.clone(),
         holder,
+        split: None,
         possession: whole.prove_possession(whole.public_key().as_raw()).unwrap(),
         secret: Locked::Encrypted(secret.encrypt(PASSWORD.as_bytes()).unwrap()),
     };
@@ -41,7 +42,8 @@ fn a_share_with_any_changed_field_is_refused() {
     let other = SecretKey::generate(Curve::Bls12_381).unwrap();
     let encrypted = other.encrypt(PASSWORD.as_bytes()).unwrap();
     for (field, value, why) in [
-        ("/format", 2.into(), "format 2"),
+        ("/format", 3.into(), "format 3"),
+        ("/format", 2.into(), "has not signed its `split`"),
         ("/holder", 3.into(), "not the share of its `holder`"),
         ("/holder", 0.into(), "not the share of its `holder`"),
         ("/holders/2", 4.into(), "does not match"),
@@ -75,7 +77,7 @@ fn a_node_uses_a_share_only_if_it_is_its_own_and_has_bakers() {
     };
     let bakers = [baker.public_key().clone()];
     assert_eq!(shares(1, &bakers), Ok(1));
-    assert_eq!(shares(1, &[]), Err(NO_BAKERS.to_owned()));
+    assert_eq!(shares(1, &[]), Err(no_bakers(&share.key())));
     assert_eq!(shares(2, &bakers), Err("this node has only the share of node 1".to_owned()));
 }
 

@@ -256,7 +256,10 @@ async fn strangers_at_one_address_block_no_peer() {
 async fn strangers_at_many_addresses_block_no_member() {
     let port = port().await;
     // A call to a host name makes its addresses known. Here the name leads to node 1 itself.
-    let member = Member { address: format!("localhost:{}", port.at.port()).parse().unwrap(), fingerprint: port.nodes[&2].fingerprint() };
+    let member = Member {
+        address: format!("localhost:{}", port.at.port()).parse().unwrap(),
+        fingerprint: port.nodes[&2].fingerprint(),
+    };
     let key = OwnKey::new(&port.nodes[&1]).unwrap();
     let call = PeerClient::new(&key, 2, &member, &port.members).unwrap();
     ask(&call, WHO).await.unwrap_err();

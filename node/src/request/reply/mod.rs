@@ -56,6 +56,8 @@ pub struct Known<'a> {
     pub client: ClientAddress,
     /// Whether it asks for a proof of possession.
     pub proves: bool,
+    /// Whether its key is shared.
+    pub is_shared: bool,
 }
 
 impl Reply {

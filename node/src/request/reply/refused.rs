@@ -112,8 +112,8 @@ impl Refused {
                 edit.authorized_key()
             ),
             Refusal::NotFromBaker => format!(
-                "invalid authentication signature: key {key} is shared, and signs only for the keys of `bakers` in \
-                 node.toml; run `quorate key check`"
+                "invalid authentication signature: key {key} is shared, and signs only for the keys that each \
+                 node trusts; run `quorate key check`"
             ),
             Refusal::SharedKey => format!(
                 "not allowed: key {key} is shared, and signs only blocks, preattestations and attestations; sign \
@@ -187,10 +187,14 @@ impl Refused {
             ),
             Refusal::Conflict { level_round } => format!(
                 "{kind} level {} and round {} already signed with different data for key {key} \
-                 on {chain}; another baker uses this key, or this one restarted and built a \
-                 new message{}",
+                 on {chain}; another baker uses this key, or this one {}{}",
                 level_round.level,
                 level_round.round,
+                match known.is_shared {
+                    true =>
+                        "has lost its files. With a shared key, one hacked node can now sign both; see `quorate check`",
+                    false => "restarted and built a new message",
+                },
                 match known.client.is_known() {
                     true => format!(". This request came from {}", known.client),
                     false => String::new(),

@@ -34,7 +34,8 @@ const MEMBER_BYTES: usize = 256;
 /// Returns an entry with more than this number of bytes. A few megabytes make RocksDB start a new
 /// write-ahead log.
 pub(crate) fn large_entry(term: u64, index: u64, bytes: usize) -> Entry {
-    let member = Member { address: format!("{}:1", "x".repeat(MEMBER_BYTES - 36)).parse().unwrap(), ..Member::default() };
+    let member =
+        Member { address: format!("{}:1", "x".repeat(MEMBER_BYTES - 36)).parse().unwrap(), ..Member::default() };
     let members = (index..).take(bytes.div_ceil(MEMBER_BYTES).max(1)).map(|id| (id, member.clone()));
     let membership = Membership::new(vec![[index].into()], members.collect::<BTreeMap<_, _>>());
     Entry::new(id(term, index), EntryPayload::Membership(membership.unwrap()))

@@ -251,7 +251,8 @@ fn a_card_with_foreign_text_is_not_valid() {
     let card = One::new(OURS, &key, 10).card();
     assert!(card.is_valid());
     for address in ["", "a\nb:1", "$(x):1", "\u{1b}[2J:1", "`x`:1"] {
-        let stored: Member = raft_store::codec::decode(&raft_store::codec::encode(&(address, [0_u8; 32])).unwrap()).unwrap();
+        let stored: Member =
+            raft_store::codec::decode(&raft_store::codec::encode(&(address, [0_u8; 32])).unwrap()).unwrap();
         let (mut own, mut of_member) = (card.clone(), card.clone());
         own.address = stored.address.clone();
         of_member.members.insert(1, stored);

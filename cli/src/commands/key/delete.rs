@@ -1,0 +1,91 @@
+//! `quorate key delete`: deletes whole keys from this node.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use node::config::{Config, KeystoreConfig};
+use node::exit::ExitError;
+use node::keys::{file, sealed};
+use raft_store::disk;
+use status::words::and;
+use tezos::PublicKeyHash;
+
+use super::keystore::reload;
+use super::shares::SharedKey;
+use crate::commands::args::key_hash;
+use crate::local::{AdminClient, output, with_node};
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Delete {
+    /// The keys, tz1... to tz4... Each must be disabled, not enrolled, or shared
+    #[arg(required = true, value_name = "KEY", value_parser = key_hash)]
+    keys: Vec<PublicKeyHash>,
+    /// Say yes: you have another copy
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Delete {
+    pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let config = Config::load(file)?;
+        with_node(file, async |node| {
+            for key in &self.keys {
+                check(&config, &node, *key).await?;
+            }
+            Ok(())
+        })?;
+        let paths: Vec<_> = self.keys.iter().flat_map(|key| files(&config, *key)).collect();
+        if !paths.is_empty() {
+            let question = format!(
+                "This may be the only copy of {}. Without another one, its funds are lost, and it can never be split \
+                 again.\nDo you have a copy that is on no node, and have you seen that it opens?",
+                and(&self.keys)
+            );
+            output::confirm(&question, self.yes)?;
+        }
+        for path in &paths {
+            let removed = disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
+            removed.map_err(ExitError::io)?;
+        }
+        reload(&config)?;
+        output::line(&format!("done: this node has no whole key of {}", and(&self.keys)));
+        output::note("SSDs and backups keep deleted files, so treat it as a key that has been online");
+        Ok(())
+    }
+}
+
+/// Returns the files with a whole key, also those of an interrupted import.
+pub(super) fn files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
+    let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
+    let paths = dirs.flat_map(|dir| [file::path(dir, &key), sealed::path(dir, &key)]);
+    paths.flat_map(|path| [disk::staged(&path), path]).filter(|path| path.exists()).collect()
+}
+
+/// Checks that this node signs as well without a whole key.
+async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Result<(), ExitError> {
+    let (me, reports) = (node.status().await?.me, node.keys().await?);
+    let report = reports.keys.iter().find(|report| report.public_key_hash == key);
+    let has_it = report.is_some_and(|it| it.loaded && it.shared.as_ref().is_none_or(|it| it.has_whole_key));
+    let what = match (files(config, key).is_empty(), me) {
+        (true, _) if has_it => {
+            "is in an HSM; destroy it with the tools of that, then run `quorate key reload`".to_owned()
+        }
+        (true, _) if report.is_none() => "is not known here; see `quorate key list`".to_owned(),
+        (false, Some(me)) if reports.enrolled(key).is_some_and(|it| it.enabled) => {
+            let shares = node.shares(false).await?.into_iter().filter_map(|(id, it)| Some((id, it.ok()?)));
+            let (shares, members): (BTreeMap<_, _>, _) = (shares.collect(), [].into());
+            let statuses = node.key_status(&[key]).await?;
+            let errors = statuses
+                .iter()
+                .flat_map(|status| &status.keys)
+                .filter(|it| it.deterministic.is_some() && it.error.is_some());
+            match SharedKey::new(key, &shares, &members) {
+                Some(shared) if shared.can_sign(me) == Some(true) && errors.count() == 0 => return Ok(()),
+                Some(_) => "is enabled, and its shares cannot sign here yet; see `quorate key check`".to_owned(),
+                None => format!("is enabled; if your baker no longer needs it, run `quorate key disable {key}` first"),
+            }
+        }
+        _ => return Ok(()),
+    };
+    Err(ExitError::failed(format!("{key} {what}. Nothing was deleted")))
+}

@@ -1,0 +1,151 @@
+//! Finds the password of an encrypted secret: in a file, in the keystore, or by a question.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
+
+use node::config::PasswordSource;
+use node::exit::{Exit, ExitError};
+use node::keys::password::{Password, read_passwords};
+use node::peers::invitation::{Code, CodeError};
+use tezos::{Curve, DecryptError, EncryptedSecretKey, SecretKey};
+use zeroize::Zeroizing;
+
+use super::secret_text::SHARE;
+use crate::local::{output, user};
+
+/// How often to ask for a password.
+const TRIES: u32 = 3;
+
+#[derive(Debug, Default, clap::Args)]
+pub(in crate::commands) struct Passwords {
+    /// File with the password of an `encrypted:` key, or with several in lines. Default: the password of the
+    /// keystore, or a prompt
+    #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
+    password_file: Option<PathBuf>,
+    /// Ask for the password of an `encrypted:` key
+    #[arg(long, conflicts_with = "password_file")]
+    ask_password: bool,
+    #[arg(skip)]
+    file: RefCell<Option<File>>,
+    /// Those of the file, and the one that was typed. The next share has the same.
+    #[arg(skip)]
+    known: RefCell<Vec<Password>>,
+}
+
+/// What is encrypted.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Locked {
+    Key,
+    Share,
+    WholeKey,
+}
+
+impl Locked {
+    /// Returns the password for the cipher. That of a whole key opens nothing in octez, or in `quorate key import`.
+    pub(super) fn with(self, password: &[u8]) -> Password {
+        let start = if self == Self::WholeKey { "whole key:" } else { "" };
+        Password::new(&Zeroizing::new([start.as_bytes(), password].concat()))
+    }
+}
+
+impl Passwords {
+    pub(super) fn of(password_file: Option<PathBuf>) -> Self {
+        Self { password_file, ..Self::default() }
+    }
+
+    pub(super) fn open(&self) -> Result<(), ExitError> {
+        self.file.replace(self.password_file.as_deref().map(user::open).transpose()?);
+        Ok(())
+    }
+
+    /// Returns the passwords in the file.
+    pub(super) fn read(&self) -> Result<Vec<Password>, ExitError> {
+        let file = self.password_file.as_ref().zip(self.file.take());
+        file.map_or_else(|| Ok(Vec::new()), |(path, file)| read_passwords(path, &file))
+    }
+
+    /// Decrypts a secret. `own` is the password of the keystore, if it has one.
+    pub(super) fn decrypt(
+        &self,
+        encrypted: &EncryptedSecretKey,
+        own: Option<&PasswordSource>,
+        locked: Locked,
+    ) -> Result<SecretKey, ExitError> {
+        let name = if locked == Locked::Share { "this share" } else { "the key" };
+        let mut known = self.known.borrow_mut();
+        known.extend(self.read()?);
+        let own = match own.filter(|_| !self.ask_password).map(PasswordSource::read) {
+            // A change of the password may have been interrupted after this key.
+            Some(own) if self.password_file.is_some() => own.ok(),
+            own => own.transpose()?,
+        };
+        // octez encrypts a key also if the password is empty.
+        for password in known.iter().chain(&own).chain([&Password::new(b"")]) {
+            if let Some(secret) = open(encrypted, password, locked)? {
+                return Ok(secret);
+            }
+        }
+        let wrong = |password: &Password| format!("wrong password for {name}{}", why(password, locked));
+        let what = match (&self.password_file, known.first()) {
+            (Some(path), Some(first)) => {
+                let odd = known.iter().find(|it| it.unseen().is_some());
+                format!("{}; correct it in {}, and save it as UTF-8", wrong(odd.unwrap_or(first)), path.display())
+            }
+            _ if self.ask_password || io::stdin().is_terminal() => {
+                for _ in 0..TRIES {
+                    let typed = output::password(&format!("password of {name}: "))?;
+                    if let Some(secret) = open(encrypted, &typed, locked)? {
+                        known.push(typed);
+                        return Ok(secret);
+                    }
+                    output::note(&wrong(&typed));
+                }
+                format!("run the command again, with the password of {name}")
+            }
+            _ => match own.as_ref().and_then(Password::unseen) {
+                Some(what) => {
+                    format!("the password of the keystore does not open {name}, and has {what}; use `--password-file`")
+                }
+                None => format!(
+                    "{name} is encrypted, and needs its own password; use `--password-file` or `--ask-password`"
+                ),
+            },
+        };
+        Err(ExitError::new(Exit::Password, what))
+    }
+}
+
+/// Reads a generated password. It is copied by hand, so its label, case and dashes do not matter.
+fn code(password: &Password) -> Result<Code, CodeError> {
+    str::from_utf8(password.as_bytes()).unwrap_or_default().rsplit(':').next().unwrap_or_default().parse()
+}
+
+/// Returns `None` if the password is wrong.
+fn open(encrypted: &EncryptedSecretKey, typed: &Password, locked: Locked) -> Result<Option<SecretKey>, ExitError> {
+    let generated = code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
+    let opened = match generated.ok().and_then(|password| password.open(encrypted).ok()) {
+        // The secret of a share is a key too. Only its password shows what it is.
+        Some(_) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
+            return Err(ExitError::failed(SHARE));
+        }
+        Some(secret) => Ok(secret),
+        None if locked == Locked::WholeKey => locked.with(typed.as_bytes()).open(encrypted),
+        None => typed.open(encrypted),
+    };
+    match opened {
+        Err(DecryptError::Password(_)) => Ok(None),
+        opened => opened.map(Some).map_err(|error| ExitError::new(Exit::Password, error)),
+    }
+}
+
+/// Says what is wrong with a password, as far as it shows that.
+fn why(password: &Password, locked: Locked) -> String {
+    let dashes = password.as_bytes().iter().filter(|byte| **byte == b'-').count();
+    match code(password) {
+        Ok(_) if locked != Locked::Key => ": it has no typing error, so it is that of another node or split".to_owned(),
+        Err(error) if locked == Locked::Share || locked == Locked::WholeKey && dashes >= 2 => format!(": it {error}"),
+        Ok(_) | Err(_) => password.unseen().map(|what| format!(": it has {what}")).unwrap_or_default(),
+    }
+}

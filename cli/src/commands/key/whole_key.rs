@@ -1,0 +1,83 @@
+//! The file with the whole keys of a split. Only `quorate key split` reads it.
+
+use std::fs;
+use std::path::Path;
+
+use node::exit::ExitError;
+use node::input;
+use raft_store::disk;
+use serde::{Deserialize, Serialize};
+use tezos::{EncryptedSecretKey, PublicKey, SecretKey};
+
+use super::passwords::{Locked, Passwords};
+use crate::local::output;
+
+const FORMAT: u32 = 1;
+/// It has less than 1,000 bytes.
+const BYTES_MAX: usize = 16_384;
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct WholeKey {
+    whole_key_format: u32,
+    /// The number of the last split.
+    pub(super) splits: u64,
+    /// Whether its password was chosen, by a script for version 0.6.0. That also expects all shares in one directory.
+    pub(super) chosen_password: bool,
+    /// The consensus key first.
+    keys: Vec<Key>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Key {
+    public_key: PublicKey,
+    locked: EncryptedSecretKey,
+}
+
+impl WholeKey {
+    pub(super) fn new(keys: &[SecretKey], password: &[u8], chosen_password: bool) -> Result<Self, ExitError> {
+        let password = Locked::WholeKey.with(password);
+        let keys = keys.iter().map(|key| {
+            Ok(Key {
+                public_key: key.public_key().clone(),
+                locked: key.encrypt(password.as_bytes()).map_err(ExitError::io)?,
+            })
+        });
+        Ok(Self { whole_key_format: FORMAT, splits: 0, chosen_password, keys: keys.collect::<Result<_, ExitError>>()? })
+    }
+
+    /// Returns whether a text is such a file, or a piece of one.
+    pub(super) fn is_in(text: &str) -> bool {
+        text.contains("whole_key_format") || text.contains("\"locked\":")
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Self, ExitError> {
+        let file = input::json(text).ok().and_then(|json| serde_json::from_str::<Self>(json).ok());
+        let what = "the file with the whole key is damaged, or of a later version; use another copy";
+        file.filter(|it| it.whole_key_format == FORMAT && !it.keys.is_empty()).ok_or_else(|| ExitError::failed(what))
+    }
+
+    pub(super) fn open(&self, passwords: &Passwords) -> Result<Vec<SecretKey>, ExitError> {
+        self.keys.iter().map(|key| passwords.decrypt(&key.locked, None, Locked::WholeKey)).collect()
+    }
+
+    pub(super) fn write(&self, path: &Path) -> Result<(), ExitError> {
+        let text = serde_json::to_vec_pretty(self).map_err(ExitError::io)?;
+        disk::write_atomically(path, &[&text, b"\n"]).map_err(ExitError::io)
+    }
+}
+
+/// Warns of a whole key that has come to this machine together with a share.
+pub(super) fn warn_if_near(imported: &Path) {
+    let imported = std::path::absolute(imported).unwrap_or_default();
+    let near = imported.ancestors().take(3).flat_map(fs::read_dir).flatten().flatten();
+    let keys = near.filter(|file| file.file_type().is_ok_and(|it| it.is_file())).map(|file| file.path());
+    for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key") && *path != imported) {
+        if path.ends_with("whole.key") || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text)) {
+            output::note(&format!(
+                "WARNING: {} has a whole key, and this machine can read it. Move it to your offline computer: it may be \
+                 the only copy",
+                path.display()
+            ));
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Opens the key files and shares of all keystores. Each takes 20 ms, so only new and changed ones are decrypted.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+
+use tezos::Digest;
+use zeroize::Zeroizing;
+
+use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
+use crate::exit::{Exit, ExitError};
+use crate::keys::error::{check_name, join};
+use crate::keys::file::{self, FileSigner};
+use crate::keys::password::Password;
+use crate::keys::share::{self, Share, Shares};
+use crate::keys::{Signer, Signers, sealed, share_file};
+
+/// The secrets of the last time, by a hash of their file's content and its password.
+#[derive(Default)]
+pub(super) struct Opened {
+    signers: BTreeMap<Digest, Arc<dyn Signer>>,
+    shares: BTreeMap<Digest, Arc<Share>>,
+}
+
+impl Opened {
+    /// Opens all key files, and checks the configuration of the other keystores.
+    pub(super) fn open(&mut self, config: &[KeystoreConfig]) -> (Signers, Shares, Result<(), ExitError>) {
+        let (mut signers, mut shares, mut errors) = (Signers::new(), Shares::new(), Vec::new());
+        // The secret of a file that is gone leaves the memory with this.
+        let before = std::mem::take(self);
+        for keystore in config {
+            let opened = match keystore {
+                KeystoreConfig::File { dir, password } => self
+                    .open_keys(&before, dir, password, &mut signers)
+                    .and_then(|()| self.open_shares(&before, dir, password, &mut shares)),
+                KeystoreConfig::Pkcs11(token) => check_token(token),
+                KeystoreConfig::Sealed { dir, token, .. } => {
+                    errors.extend(sealed::list(dir).err());
+                    check_token(token)
+                }
+            };
+            errors.extend(opened.err());
+        }
+        (signers, shares, join(&errors))
+    }
+
+    fn open_keys(
+        &mut self,
+        before: &Self,
+        dir: &Path,
+        password: &PasswordSource,
+        all: &mut Signers,
+    ) -> Result<(), ExitError> {
+        let files = file::list(dir, file::EXTENSION)?;
+        // An empty directory needs no password: the node may start before it has a key.
+        if files.is_empty() {
+            return Ok(());
+        }
+        let password = password.read()?;
+        let mut open = |path: &Path| {
+            let encrypted = file::read(path)?;
+            let mark = mark(&encrypted, &password);
+            let signer = match before.signers.get(&mark) {
+                Some(known) => Arc::clone(known),
+                None => Arc::new(FileSigner::new(file::decrypt(path, &encrypted, &password)?)),
+            };
+            self.signers.insert(mark, Arc::clone(&signer));
+            let key = signer.public_key().hash();
+            check_name(path, &key)?;
+            let twice =
+                |_| ExitError::new(Exit::Config, format!("{key} is in two key directories; remove {}", path.display()));
+            all.insert(key, signer).map(twice).map_or(Ok(()), Err)
+        };
+        join(&Vec::from_iter(files.iter().filter_map(|path| open(path).err())))
+    }
+
+    fn open_shares(
+        &mut self,
+        before: &Self,
+        dir: &Path,
+        password: &PasswordSource,
+        all: &mut Shares,
+    ) -> Result<(), ExitError> {
+        for (path, file) in share_file::read_all(dir)? {
+            let password = password.read()?;
+            let mark = mark(&file, &password);
+            let share = match before.shares.get(&mark) {
+                Some(known) => Arc::clone(known),
+                None => Arc::new(file.decrypt(&path, &password)?),
+            };
+            self.shares.insert(mark, Arc::clone(&share));
+            share::add(all, share);
+        }
+        Ok(())
+    }
+}
+
+fn mark(content: &impl std::fmt::Debug, password: &Password) -> Digest {
+    Digest::of(&Zeroizing::new([format!("{content:?}").as_bytes(), password.as_bytes()].concat()))
+}
+
+/// Checks what no later attempt can repair: the path of the module, and the source of the PIN.
+fn check_token(token: &TokenSource) -> Result<(), ExitError> {
+    let module = File::open(&token.module).err().map(|error| {
+        let module = token.module.display();
+        let what =
+            format!("cannot open the PKCS#11 module {module}: {error}; install it, or correct `module` in node.toml");
+        ExitError::new(Exit::Config, what)
+    });
+    let pin = token.pin.as_ref().and_then(|pin| pin.read().err());
+    let errors: Vec<_> = module.into_iter().chain(pin).collect();
+    join(&errors)
+}
