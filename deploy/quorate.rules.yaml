@@ -114,8 +114,8 @@ groups:
         annotations:
           summary: Quorate refused a second message of {{ $labels.key }} for one level and round
           description: >-
-            You were not slashed. If your baker has just restarted, ignore this. Otherwise, another baker uses the same key.
-            `quorate cluster status` shows its address. Stop it.
+            Your baker has restarted, or another baker uses the same key. With a shared key, a hacked node could sign both.
+            `quorate cluster status` shows the address, and says what to do.
 
       - alert: QuorateOldNodes
         expr: max by (job) (quorate_old_nodes) > 0

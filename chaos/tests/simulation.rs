@@ -57,7 +57,10 @@ fn only_one_of_two_clusters_signs_r12() {
 fn a_traitor_signs_twice_only_if_two_bakers_ask() {
     let mut counts = Counts::default();
     let attacks = [
+        "traitor: a node took its hello",
         "traitor: a node took its log",
+        "traitor: a node took its membership",
+        "traitor: a node took its snapshot",
         "traitor: an honest leader refused",
         "traitor: got no part",
         "traitor: signed twice for two bakers",

@@ -69,7 +69,9 @@ fn the_pure_crates_know_no_disk_network_clock_or_runtime() {
             assert!(["hex", "maud", "rules", "serde", "tezos", "thiserror"].contains(&&**used), "{name} uses {used}");
         }
         for (path, code) in sources(&root.join("src")) {
-            for word in ["std::fs", "std::io", "std::env", "std::process", "Socket", "Tcp", "Instant", "SystemTime"] {
+            for word in
+                ["std::fs", "std::io", "std::env", "std::process", "Udp", "ToSocket", "Tcp", "Instant", "SystemTime"]
+            {
                 assert!(!code.contains(word), "{} uses {word}", path.display());
             }
         }

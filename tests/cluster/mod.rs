@@ -2,6 +2,7 @@
 
 mod dead_peers;
 mod dev_command;
+mod hacked_node;
 mod old_disks;
 pub(crate) mod power;
 mod recover;

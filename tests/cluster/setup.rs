@@ -1,5 +1,6 @@
 //! The first conversation with Quorate, and the mistakes in it, on real nodes.
 
+mod input;
 mod later;
 mod second_cluster;
 mod shared_key;
@@ -117,7 +118,7 @@ fn only_the_question_with_the_mistake_comes_again() {
         Address of your octez-node: «http://10.0.0.10:8732/»
           Mainnet, level 8012341
         Address of your baker (tz...): «tz1KqTpEZ7yob7QbPE4Hy4Wo8fHG8LhKxZSx»
-          There is no baker with this address. Copy it again.
+          public key hash has a wrong checksum: it was mistyped or cut. Copy it again.
         Address of your baker (tz...): «$OTHER»
           There is no baker with this address. Copy it again.
         Address of your baker (tz...): « \"$BAKER\" »

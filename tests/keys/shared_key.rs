@@ -1,6 +1,7 @@
 //! Three real nodes sign for a tz4 baker whose keys none of them has.
 
 mod mistakes;
+mod requests;
 mod split;
 
 use std::fs;
@@ -28,7 +29,7 @@ struct Split {
 }
 
 impl Split {
-    /// Runs the command. The directory of the cluster has the password of the whole key.
+    /// Runs the command as a script for version 0.6.0 does, with the password of the cluster for the whole key.
     async fn run(world: &World, out: &str, options: &[&str]) -> Self {
         let (dir, password) = (world.dir().join(out), world.dir().join("password"));
         let words =
@@ -47,9 +48,11 @@ impl Split {
     }
 
     fn whole(&self, world: &World) -> SecretKey {
-        let line = fs::read_to_string(self.dir.join("whole.key")).unwrap();
-        let encrypted: EncryptedSecretKey = line.trim().parse().unwrap();
-        encrypted.decrypt(&fs::read(world.dir().join("password")).unwrap()).unwrap()
+        let file: Value = serde_json::from_slice(&fs::read(self.dir.join("whole.key")).unwrap()).unwrap();
+        let encrypted: EncryptedSecretKey = file["keys"][0]["locked"].as_str().unwrap().parse().unwrap();
+        encrypted
+            .decrypt(&[b"whole key:".as_slice(), &fs::read(world.dir().join("password")).unwrap()].concat())
+            .unwrap()
     }
 
     /// Gives a node the share of `holder`, with `key import` or `key seal`.
@@ -83,8 +86,12 @@ async fn start(curves: &[Curve]) -> World {
 }
 
 async fn ask(world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
+    ask_as(BAKER_SECRET, world, key, message).await
+}
+
+async fn ask_as(baker: &str, world: &World, key: &PublicKey, message: &[u8]) -> Outcome {
     let urls = world.cluster.nodes().iter().map(|node| node.signer_url().parse().unwrap());
-    let options = Options { authentication: SecretKey::parse(BAKER_SECRET).ok(), ..Options::default() };
+    let options = Options { authentication: SecretKey::parse(baker).ok(), ..Options::default() };
     insist(&Client::new(urls.collect(), options).unwrap(), &world.checker, key, message).await
 }
 
@@ -195,18 +202,19 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
     let hash = key.hash().to_string();
     let file = |world: &World, node| world.node(node).data_dir().join(format!("keys/{hash}.key"));
     let split = Split::run(&world, "split", &["--key", text(&file(&world, 1))]).await;
-    fs::copy(file(&world, 1), split.dir.join("whole.key")).unwrap();
-    let (whole, check) = (split.whole(&world), ["key", "check"]);
+    let whole: EncryptedSecretKey = fs::read_to_string(file(&world, 1)).unwrap().trim().parse().unwrap();
+    let whole = whole.decrypt(&fs::read(world.dir().join("password")).unwrap()).unwrap();
+    let (check, delete) = (["key", "check"], ["key", "delete", &hash, "--yes"]);
     split.import(&world, &[1, 2]).await;
     let (stored, said) = split.give(&world, "import", 3, 3).await;
     assert!(stored && said.contains("cannot vote, stake"), "{said}");
     assert!(!says(&world, 1, &check, "node 1 can sign").await);
     assert!(!says(&world, 1, &check, &format!("key edit {hash} --authorized-key {BAKER}")).await);
+    assert!(!says(&world, 1, &delete, "its shares cannot sign here yet").await);
     world.quorate(1, &["key", "edit", &hash, "--authorized-key", BAKER, "--yes"]).await;
     for node in [1, 2, 3] {
         assert!(!says(&world, 1, &check, &format!("node {node}: it still has the whole key")).await);
-        fs::remove_file(file(&world, node)).unwrap();
-        world.quorate(node, &["key", "reload"]).await;
+        assert!(says(&world, node, &delete, "done").await && !file(&world, node).exists());
         signs(&mut world, &whole).await;
     }
     assert!(says(&world, 1, &check, "node 3 can sign").await);

@@ -1,11 +1,11 @@
 //! The traitor: one node whose key, share and log belong to the test.
 //!
 //! Its real process keeps running, so the others keep trusting it. Beside that, it knows every request that a baker has
-//! ever signed, and can read the state of the others. It shows each of them another log, asks them for parts, and
+//! ever signed, and can read the state of the others. It shows each of them another log, snapshot, membership or hello, asks them for parts, and
 //! forwards its own requests to an honest leader. The history gets each signature that it can make.
 
+mod forger;
 mod key_holder;
-mod log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +42,9 @@ struct Traitor {
     dice: Dice,
     /// The key with which it signs its own requests.
     own: Arc<Pair>,
-    logs: log::Forger,
+    logs: forger::Forger,
+    /// Whether it also forges memberships, snapshots and hellos. These often stop the cluster.
+    is_reckless: bool,
     /// The messages whose signatures it has.
     signed: BTreeMap<Place, BTreeSet<Vec<u8>>>,
 }
@@ -59,7 +61,8 @@ pub(super) async fn run(world: Arc<World>) {
     world.history.write(Event::Traitor { node: machine.0 });
     // An honest leader needs an intact cluster, so some traitors never forge a log.
     let forges = if dice.chance(300) { 0 } else { 700 };
-    let mut traitor = Traitor { world, host, dice, own, logs: log::Forger::default(), signed: BTreeMap::new() };
+    let (logs, is_reckless) = (forger::Forger::default(), dice.chance(400));
+    let mut traitor = Traitor { world, host, dice, own, logs, is_reckless, signed: BTreeMap::new() };
     while !traitor.world.is_healing() {
         if let Some(running) = traitor.host.running() {
             key_holder::take_over(&running, machine.0, traitor.dice.chance(300));
@@ -150,10 +153,20 @@ impl Traitor {
             Ok(SignableMessage::Operation(_)) | Err(_) => None,
         };
         let actions = open.into_iter().chain(advance.map(Action::Advance)).collect();
-        let (from, rewrites) = ((self.host.as_ref(), running), self.dice.chance(100));
-        if self.logs.show(&self.world, from, (victim, &theirs), actions, rewrites).await {
-            self.world.coverage.count("traitor: a node took its log");
+        let link = forger::Link { world: &self.world, host: &self.host, running, victim, theirs: &theirs };
+        let (dice, count) =
+            (&mut self.dice, |what| link.world.coverage.count(&format!("traitor: a node took its {what}")));
+        let (is_rare, kind) = (dice.chance(100), if self.is_reckless { dice.between(0, 9) } else { 9 });
+        if kind == 0 {
+            link.hello(dice).await.inspect(|()| count("hello"));
         }
+        let membership = (kind == 1).then(|| link.membership(dice)).flatten();
+        let (what, taken) = match kind {
+            2..=4 => ("snapshot", self.logs.snapshot(&link, actions, is_rare).await),
+            _ if membership.is_some() => ("membership", self.logs.entries(&link, (actions, membership), is_rare).await),
+            _ => ("log", self.logs.entries(&link, (actions, None), is_rare).await),
+        };
+        taken.inspect(|()| count(what));
     }
 
     /// Sends a request to an honest leader, which then gets the traitor's part.

@@ -174,7 +174,7 @@ pub(super) fn copied<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> 
     match (words.iter().copied().find(|word| !is_other(word)), values.pop()) {
         (None, Some(value)) if values.is_empty() => Ok(value),
         (None, Some(_)) => Err("this has several keys; give one at a time".to_owned()),
-        (wrong, _) => parse(wrong.unwrap_or(text)),
+        (wrong, _) => parse(wrong.or_else(|| words.first().copied()).unwrap_or(text)),
     }
 }
 

@@ -81,8 +81,10 @@ pub(crate) fn secret(question: &str, continues: impl Fn(&str) -> bool) -> io::Re
                 say("no complete key yet; paste the rest, or press Enter: ")?;
                 seen = bytes.len();
             }
+            // Ctrl-D is 0 if it was typed ahead.
+            Some(0 | 4) if !bytes.is_empty() && bytes.len() < SECRET_BYTES_MAX => bytes.push(b'\n'),
             // Ctrl-C, Ctrl-D, or the terminal is gone.
-            end @ (None | Some(3 | 4)) => {
+            end @ (None | Some(0 | 3 | 4)) => {
                 say("\n")?;
                 drop(terminal);
                 end.filter(|end| *end == 3).map(|_| kill_process(getpid(), Signal::INT));

@@ -22,7 +22,8 @@ impl TryFrom<String> for HeartbeatUrl {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let text = tezos::typed::trim(&text);
-        if text.ends_with("...") || text.contains(['…', '<', '>', '{', '}']) || text.contains("/$") {
+        let is_variable = text.rsplit_once("/$").is_some_and(|(_, name)| !name.contains(char::is_lowercase));
+        if text.ends_with("...") || text.contains(['…', '<', '>', '{', '}']) || is_variable {
             return Err("this URL has a placeholder; copy the whole ping or push URL of your service");
         }
         // A space in the middle is from a copied command, such as `curl URL`.

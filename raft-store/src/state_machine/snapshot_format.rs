@@ -21,7 +21,7 @@ const FORMAT: u16 = 1;
 const CHECKSUM_LEN: usize = 32;
 
 /// Encodes a snapshot of `state`, which has applied everything up to `last`.
-pub(super) fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
+pub fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     push(&mut body, &last.to_form())?;
     #[cfg(feature = "mutants")]

@@ -199,6 +199,20 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("monitor of one node", |it| {
         it.nodes[0].facts.note.checks.insert([10, 0, 0, 77].into(), 50);
     }),
+    ("whole keys beside shares", |it| {
+        it.shared_keys = [hash(1)].into();
+        it.nodes.iter_mut().for_each(|node| node.facts.note.whole_keys = vec![hash(0), hash(2)]);
+        it.nodes[1].facts.note.whole_keys.push(hash(1));
+    }),
+    ("retired share and old request key", |it| {
+        let baker = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav".parse().unwrap();
+        it.nodes[0].facts.note.extra_bakers = vec![(hash(0), baker)];
+        it.nodes[2].facts.note.retired = vec![hash(0)];
+    }),
+    ("conflict of a shared key", |it| {
+        it.shared_keys = [hash(0)].into();
+        answered(it, Reason::Conflict, 1, "already signed with different data");
+    }),
     ("cannot vote", |it| the_key(it).policy.role = KeyRole::Baker),
     ("balancer knows one node", |it| it.nodes[1..].iter_mut().for_each(|node| node.facts.note.checks.clear())),
     ("certificate ends today", |it| certificate(it, 20)),

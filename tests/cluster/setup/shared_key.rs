@@ -1,74 +1,120 @@
-//! The steps of `docs/shared-key.md` in terminals, with the replacement of a node. Machine 5 is the offline computer.
+//! The commands of `docs/shared-key.md` in terminals, for a baker who began with a whole key. Machine 5 is the offline
+//! computer.
 
-use serde_json::Value;
-use tezos::PublicKey;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use tezos::{EncryptedSecretKey, PublicKey, SecretKey};
 
 use super::site::Site;
 use crate::support::manual::block_after;
 
-/// Runs step 2 of the page.
-fn set_baker(site: &Site, machine: u8) {
-    let step = block_after(include_str!("../../../docs/shared-key.md"), "**2. ");
-    let (edit, _restart) = step.split_once("quorate config check").unwrap();
-    site.sh(machine, &edit.replace("edpk...", "$CLIENT_KEY").replace("/etc/quorate/", "")).unwrap();
-    site.kill(machine);
-    // This starts the node. It may find nothing more to do, or a share that is missing.
-    drop(site.script(machine, "setup --no-key --yes"));
-    site.until(machine, "key list --json", "$CLIENT_KEY");
+const PAGE: &str = include_str!("../../../docs/shared-key.md");
+
+/// Returns the command that follows these words on the page, without `quorate`.
+fn command(after: &str) -> String {
+    let line = block_after(PAGE, after).trim().strip_prefix("quorate ").unwrap();
+    let values = [
+        ("/media/", "$DIR/5/"),
+        (" REQUEST_KEY", " $CLIENT_KEY"),
+        ("OLD_KEY", "$BAKER"),
+        ("OCTEZ_NODE", "http://10.0.0.10:8732"),
+    ];
+    values.iter().fold(line.to_owned(), |line, (name, value)| line.replace(name, value))
 }
 
-fn import(site: &Site, machine: u8, file: &str, password: &str) {
-    let said =
-        format!("password of this share: «{password}» * * the share of node {machine} is in ... experimental: ...");
-    site.run(machine, &format!("key import --file ../5/{file} --ask-password")).ends(0, &said);
+/// Returns the keys that the last split has printed, and the passwords by the end of their path.
+fn made(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
+    let made = site.sh(5, "cat made").unwrap();
+    let passwords = made.lines().filter_map(|line| line.rsplit('/').next()?.split_once("  password: "));
+    let keys = made.split_whitespace().filter_map(|word| word.parse().ok());
+    (keys.collect(), passwords.map(|(name, password)| (name.to_owned(), password.to_owned())).collect())
+}
+
+fn import(site: &Site, machine: u8, shares: &str) {
+    let password = &made(site).1[&format!("node-{machine}")];
+    let words = command("**3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
+    let stored = format!("* * the share of node {machine} is in ...");
+    site.run(machine, &words)
+        .ends(0, &format!("password of this share: «{password}» {stored} {stored} experimental: ..."));
+}
+
+/// Returns the public key of each secret in the files below a directory that is plain, or opens with this password.
+fn secrets(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
+        if entry.file_type().unwrap().is_dir() {
+            found.extend(secrets(&entry.path(), password));
+        }
+        let bytes = fs::read(entry.path()).unwrap_or_default();
+        let starts = [b"edsk".as_slice(), b"edesk", b"BLsk", b"BLesk"];
+        let text =
+            starts.iter().any(|start| test_kit::contains(&bytes, start)).then(|| String::from_utf8_lossy(&bytes));
+        for word in text.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric())) {
+            let opened = word.parse::<EncryptedSecretKey>().ok().map(|it| it.decrypt(password).unwrap());
+            found.extend(opened.or_else(|| SecretKey::parse(word).ok()).map(|secret| secret.public_key().clone()));
+        }
+    }
+    found
 }
 
 #[test]
-fn a_shared_key_is_set_up_and_split_again_for_a_new_node() {
-    let site = Site::new();
-    let line = site.script(1, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap();
-    for machine in [2, 3] {
-        site.script(machine, line.strip_prefix("quorate ").unwrap()).unwrap();
-    }
-    (1..=3).for_each(|machine| set_baker(&site, machine));
-    let typed = "new password of the whole key: «offline» the same again:";
-    let split = "key split --nodes 1,2,3 --out consensus";
-    site.run(5, split).ends(77, &format!("{typed} «ofline» quorate: the passwords differ; nothing was written"));
+fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
+    let site = Site::of_three();
+    site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();
     let commands = "... octez-client set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
-    site.run(5, &format!("{split} >made")).ends(0, &format!("{typed} «offline» {commands}"));
-    let made = site.sh(5, "cat made").unwrap();
-    let key: PublicKey = made.split_whitespace().nth(1).unwrap().parse().unwrap();
-    for (machine, line) in (1..).zip(made.lines().skip(3)) {
-        let (file, password) = line.split_once("  password: ").unwrap();
-        import(&site, machine, file, password);
+    site.run(5, &format!("{} >made", command("**2. "))).ends(0, commands);
+    let (keys, passwords) = made(&site);
+    assert_eq!((keys.len(), passwords.len()), (2, 4));
+    (1..=3).for_each(|machine| import(&site, machine, "shares"));
+    let enroll = command("**4. ")
+        .replace("CONSENSUS", &keys[0].hash().to_string())
+        .replace("COMPANION", &keys[1].hash().to_string());
+    assert!(site.sh(5, "cat stick/shares/commands.txt").unwrap().contains(enroll.split(" --head").next().unwrap()));
+    site.run(1, &enroll).ends(0, "... to continue: «yes» ... every node can sign with them");
+    assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
+
+    let delete = command("And on each node");
+    site.until(2, "check", "The whole key of $BAKER is on n1, n2 and n3");
+    site.run(1, &delete).ends(1, "quorate: $BAKER is enabled; ...");
+    site.run(1, &command("**6. ")).ends(0, "... to continue: «yes» ...");
+    assert!(site.script(3, "key check").unwrap_err().contains(&site.real("quorate key delete $BAKER")));
+    let on_disk = |machine| secrets(&site.path(machine, ""), &fs::read(site.path(machine, "password")).unwrap());
+    for machine in 1..=3 {
+        assert_eq!(on_disk(machine).len(), 3, "two shares and the old key");
+        site.run(machine, &delete).ends(0, "This may be the only copy ... to continue: «yes» done: ...");
+        let left = on_disk(machine);
+        assert!(left.len() == 2 && left.iter().all(|share| !keys.contains(share) && share.curve() == keys[0].curve()));
     }
-    site.script(1, &format!("key enroll {} --head http://10.0.0.10:8732 --yes", key.hash())).unwrap();
-    assert!(site.signs_with(&key, 2, 8_012_371));
-    replace_node_3(&site, &key);
+    site.script(1, "key check").unwrap();
+    assert!(site.signs_with(&keys[0], 1, 8_012_372));
+    replace_node_3(&site, &keys[0], &passwords["whole.key"]);
 }
 
-fn replace_node_3(site: &Site, key: &PublicKey) {
+fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     site.kill(3);
     site.until(1, "cluster status", "0 of 3 nodes may fail now");
     let invite = site.run(1, "invite n3").play("... Waiting for it.");
     site.run(4, &invite.line()).ends(0, "n1 has a share of a key. This machine needs its own, ...");
-    invite.ends(1, "... (yes/no): «yes» ... no share is ever sent; ...");
-    assert!(site.signs_with(key, 4, 8_012_372) && site.key_files(4) == 0);
+    invite.ends(1, "... It gets a vote but no share, ... (yes/no): «yes» ... no share is ever sent; ...");
+    assert!(site.signs_with(key, 4, 8_012_373) && site.key_files(4) == 0);
+    site.run(4, "key import --file ../5/safe/whole.key").ends(1, "... only `quorate key split` reads; ...");
     site.until(1, "key check", "`quorate key split --key whole.key --nodes 1,2,4`");
-    set_baker(site, 4);
-    let again = "key split --key consensus/whole.key --nodes 1,2,4 --out again --json >made";
-    site.run(5, again).ends(0, "password of the key: «offline» ...");
-    let made: Value = serde_json::from_str(&site.sh(5, "cat made").unwrap()).unwrap();
+    let slip = password.replacen('-', "-X", 1);
+    let typed = format!(
+        "password of the key: «{slip}» ... typing error in part 2 of 4 password of the key: «password: {password}» ..."
+    );
+    site.run(5, &format!("{} >made", command("## Replace a node"))).ends(0, &typed);
     // The new node first: it can sign with no other one yet.
-    for (machine, index) in [(4, 2), (2, 1), (1, 0)] {
-        let share = &made["shares"][index];
-        import(site, machine, share["file"].as_str().unwrap(), share["password"].as_str().unwrap());
+    for machine in [4, 2, 1] {
+        import(site, machine, "shares-2");
         assert!(site.signs_with(key, machine, 8_012_380 - u32::from(machine)));
     }
     site.until(4, "key check", "deleted the old shares on node 1, node 2");
     site.until(4, "cluster status", "1 of 3 nodes may fail now");
-    let old = "key import --file ../5/consensus/node-1.share";
-    site.run(1, old).ends(1, "... it fits that of node 3, which was removed; ...");
+    site.run(1, "key import --file ../5/stick/shares/node-1")
+        .ends(1, "... it fits that of node 3, which was removed; ...");
     site.kill(1);
     assert!(site.signs_with(key, 4, 8_012_390));
     site.kill(2);

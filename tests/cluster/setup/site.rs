@@ -142,6 +142,16 @@ impl Site {
         Terminal::open(self.shell(machine), &Self::line(machine, words), self.names.clone())
     }
 
+    /// Runs a command in a terminal, and then a shell that prints the first line that it gets.
+    pub(super) fn run_before_shell(&self, machine: u8, words: &str) -> Terminal {
+        self.write(
+            machine,
+            "then.sh",
+            &format!("{}\necho ended; read -r rest; echo rest=$rest", Self::line(machine, words)),
+        );
+        Terminal::open(self.shell(machine), "sh then.sh", self.names.clone())
+    }
+
     /// Runs a command of Quorate without a terminal.
     pub(super) fn script(&self, machine: u8, words: &str) -> Result<String, String> {
         self.sh(machine, &Self::line(machine, words))

@@ -17,7 +17,7 @@ struct Computer(TempDir);
 impl Computer {
     fn new() -> Self {
         let computer = Self(directory());
-        computer.write("password", b"offline");
+        computer.write("password", b"offline for years");
         computer
     }
 
@@ -75,7 +75,23 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
     ] {
         computer.refuses(&format!("{SPLIT} {options}"), why);
     }
-    computer.refuses("key split --nodes 1,2,3", "--password-file");
+    computer.refuses("key split --nodes 1,2,3", "--whole-key FILE");
+    computer.refuses("key split --nodes 1,2,3 --whole-key ./split/whole.key", "outside `--out`");
+    computer.refuses("key split --nodes 1,2,3 --whole-key tz1", "exists already");
+    for (password, why) in [
+        (b"a".as_slice(), "fewer than 12"),
+        (b"aaaaaaaaaaaaaaaab", "too few different"),
+        (b"offline for years ", "a space at its end"),
+        ("offline for years\u{a0}".as_bytes(), "no editor shows"),
+        (b"\"offline for years\"", "quotes around it"),
+        (b"# the password of whole.key\noffline for years", "several lines"),
+        (b"offline f\xfcr Jahre", "not saved as UTF-8"),
+        ("offline fu\u{308}r Jahre".as_bytes(), "an accent"),
+        (b"{\\rtf1 offline for years}", "RTF"),
+    ] {
+        computer.write("new", password);
+        computer.refuses("key split --nodes 1,2,3 --password-file new", why);
+    }
     assert!(!computer.0.path().join("split").exists());
 
     let five = computer.run(&format!("{SPLIT} --nodes 5,4,3,2,9")).unwrap();
@@ -101,15 +117,23 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     let (import, share) = ("key import --file copy --password-file typed", computer.read("split/node-1.share"));
     computer.write("copy", share.as_bytes());
     computer.write("typed", password(1));
-    computer.refuses(import, "bakers = ");
+    computer.refuses(import, "--authorized-key PUBLIC_KEY");
     configure(SETTINGS);
-    computer.refuses(import, "wrong password");
+    computer.refuses(import, "wrong password for this share: it has no typing error");
+    computer.write("typed", &[&password(0)[..13], &password(0)[14..]].concat());
+    computer.refuses(import, "typing error in part");
+    // Its secret alone looks like a whole key.
+    computer.write("typed", password(0));
+    computer.write("secret", serde_json::from_str::<Value>(&share).unwrap()["secret"].as_str().unwrap().as_bytes());
+    computer.refuses("key import --file secret --password-file typed", "not a whole key");
+    computer.refuses("key split --nodes 1,2,3 --out b --key secret --password-file typed", "not a whole key");
+    computer.refuses("key import --file split", "several nodes");
     let by_hand = String::from_utf8_lossy(password(0)).to_lowercase().replace('-', " ").replace('0', "O");
     computer.write("typed", by_hand.as_bytes());
 
     let lines: Vec<_> = share.lines().collect();
     let (no_end, no_start) = (lines[..lines.len() - 1].join("\n"), lines[lines.len() - 2..].join("\n"));
-    for damaged in [no_end, no_start, share.replace('"', "”"), share.replace("\"holder\": 1", "\"holder\": 2")] {
+    for damaged in [no_end, no_start, share.replace("\"holder\": 1", "\"holder\": 2")] {
         computer.write("copy", damaged.as_bytes());
         computer.refuses(import, "this share is damaged");
     }
@@ -117,7 +141,9 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     assert_eq!(stored(), 0);
     let utf16 = format!("\u{feff}{share}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     let windows = format!("\u{feff}{}", share.replace('\n', "\r\n")).into_bytes();
-    for saved in [utf16, windows, format!("$ cat node-1.share\n{share}$ ").into_bytes()] {
+    let wrapped = share.replace('\n', "").as_bytes().chunks(80).collect::<Vec<_>>().join(&b'\n');
+    let pretty = share.replace('"', "”").replace(' ', "\u{a0}").into_bytes();
+    for saved in [utf16, windows, wrapped, pretty, format!("$ cat node-1.share\n{share}$ ").into_bytes()] {
         computer.write("copy", &saved);
         assert!(computer.run(import).unwrap().starts_with(made["public_key_hash"].as_str().unwrap()));
     }
@@ -125,11 +151,35 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     import_beside_a_share(&computer, made["public_key_hash"].as_str().unwrap());
     computer.run("config check").unwrap();
     configure("");
-    computer.refuses("config check", "bakers = ");
+    computer.refuses("config check", "quorate key trust");
+}
+
+#[test]
+fn a_whole_key_of_format_1_opens_and_counts_its_splits() {
+    let computer = Computer::new();
+    let golden = include_str!("whole-format-1.key");
+    computer.write("whole.key", golden.as_bytes());
+    computer.write("typed", include_bytes!("whole-format-1.password"));
+    let made = computer.run("key split --nodes 1,2,4 --key whole.key --password-file typed --json").unwrap();
+    let made: Value = serde_json::from_str(&made).unwrap();
+    assert_eq!(computer.read("whole.key"), golden.replace(r#""splits": 1"#, r#""splits": 2"#));
+    for key in [&made, &made["companion"]] {
+        assert!(golden.contains(key["public_key"].as_str().unwrap()));
+        let share = computer.read(&format!("split/node-4/{}.share", key["public_key_hash"].as_str().unwrap()));
+        assert!(share.contains(r#""number": 2"#), "{share}");
+    }
+    // Its secret opens nowhere else.
+    computer.write("secret", golden.split('"').find(|part| part.contains("BLesk")).unwrap().as_bytes());
+    computer.refuses("key split --nodes 1,2,3 --out b --key secret --password-file typed", "wrong password");
 }
 
 fn import_beside_a_share(computer: &Computer, hash: &str) {
-    computer.refuses("key import --file split/whole.key", "no online machine");
+    computer.refuses("key import --file split/whole.key", "No online machine");
+    let near = computer.said("key import --file split/node-1.share --password-file typed");
+    assert!(near.contains("split/whole.key has a whole key") && !near.contains("elete"), "{near}");
+    let stored: Value = serde_json::from_str(&computer.read(&format!("data/keys/{hash}.share"))).unwrap();
+    computer.write("secret", stored["secret"].as_str().unwrap().as_bytes());
+    computer.refuses("key import --file secret", "not a whole key");
     let new_password = computer.said(&format!("key import --file data/keys/{hash}.share"));
     assert!(!new_password.contains("delete"), "{new_password}");
     let other = SecretKey::generate(Curve::Ed25519).unwrap().reveal();

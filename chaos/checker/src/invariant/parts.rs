@@ -8,28 +8,81 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
 use crate::findings::Findings;
-use crate::history::Event;
+use crate::history::{Entry, Event};
 use crate::message::LevelRound;
 use crate::parsed::{Message, MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
 
-/// The first message of a node's parts for each level and round, and its line.
-type Made<'c> = BTreeMap<(WatermarkKey<'c>, LevelRound), (MessageId, usize)>;
+type Place<'c> = (WatermarkKey<'c>, LevelRound);
+
+/// The first part of a node for one level and round.
+struct Made {
+    message: MessageId,
+    line: usize,
+    /// The entry that has granted it.
+    entry: Option<Entry>,
+    /// Whether the node has restarted since, and has not applied that level and round again.
+    is_open: bool,
+}
+
+#[derive(Default)]
+struct Node<'c> {
+    made: BTreeMap<Place<'c>, Made>,
+    granted: BTreeMap<Place<'c>, Entry>,
+    durable: BTreeSet<Entry>,
+}
 
 #[derive(Default)]
 pub(super) struct Parts<'c> {
-    made: BTreeMap<u64, Made<'c>>,
-    /// The line of the last start of each node.
-    boots: BTreeMap<u64, usize>,
+    nodes: BTreeMap<u64, Node<'c>>,
     traitors: BTreeSet<u64>,
     has_parts: bool,
 }
 
+impl Node<'_> {
+    /// A hacked leader can replace the entries that a restarted node has not applied again. That is the only excuse
+    /// for a second part: a node that has kept its entry must remember it.
+    fn replace(&mut self, is_gone: impl Fn(Entry) -> bool) {
+        self.made.retain(|_, made| !(made.is_open && made.entry.is_some_and(&is_gone)));
+    }
+}
+
+impl<'c> Parts<'c> {
+    /// Follows the log and the state of each node.
+    fn follow(&mut self, event: &'c Event) {
+        let has_traitor = !self.traitors.is_empty();
+        match event {
+            Event::Boot { node, .. } => {
+                self.nodes.entry(*node).or_default().made.values_mut().for_each(|made| made.is_open = true);
+            }
+            Event::Durable { node, entry, .. } => drop(self.nodes.entry(*node).or_default().durable.insert(*entry)),
+            Event::Truncated { node, from } if has_traitor => {
+                self.nodes.entry(*node).or_default().replace(|entry| entry.index >= *from);
+            }
+            Event::SnapshotDurable { node, upto } if has_traitor => {
+                let node = self.nodes.entry(*node).or_default();
+                let is_foreign = !node.durable.contains(upto);
+                node.replace(|_| is_foreign);
+            }
+            Event::Applied { node, entry, watermark } => {
+                let (node, place) = (self.nodes.entry(*node).or_default(), WatermarkKey::of(watermark));
+                let (is_foreign, durable) = (!node.durable.contains(entry), std::mem::take(&mut node.durable));
+                // A snapshot has replaced the log, or the entry had not reached this disk before the crash.
+                node.replace(|granted| has_traitor && granted != *entry && (is_foreign || !durable.contains(&granted)));
+                node.durable = durable;
+                node.granted.insert(place, *entry);
+                node.made.values_mut().filter(|made| made.entry == Some(*entry)).for_each(|made| made.is_open = false);
+            }
+            _ => {}
+        }
+    }
+}
+
 impl<'c> Check<'c> for Parts<'c> {
     fn see(&mut self, parsed: &ParsedLine<'c>, history: &'c ParsedHistory<'c>, found: &mut Findings) {
+        self.follow(parsed.event);
         match (parsed.event, history.message(parsed)) {
             (Event::Traitor { node }, _) => drop(self.traitors.insert(*node)),
-            (Event::Boot { node, .. }, _) => drop(self.boots.insert(*node, parsed.line)),
             (Event::Part { node, .. }, _) if self.traitors.contains(node) => {}
             (Event::Part { node, .. }, Some((id, message))) => {
                 self.has_parts = true;
@@ -40,12 +93,10 @@ impl<'c> Check<'c> for Parts<'c> {
                 let Some((key, level_round)) = message.consensus() else {
                     return;
                 };
-                let made = self.made.entry(*node).or_default();
-                // A traitor can replace the last entries of a node that has restarted, because they are not applied yet.
-                if let Some(boot) = self.boots.get(node).filter(|_| !self.traitors.is_empty()) {
-                    made.retain(|_, (_, line)| *line > *boot);
-                }
-                let (first, line) = *made.entry((key, level_round)).or_insert((id, parsed.line));
+                let (own, place) = (self.nodes.entry(*node).or_default(), (key, level_round));
+                let new =
+                    Made { message: id, line: parsed.line, entry: own.granted.get(&place).copied(), is_open: false };
+                let &mut Made { message: first, line, .. } = own.made.entry(place).or_insert(new);
                 if first != id {
                     let text = format!("node {node} makes parts for two messages for {key} at {level_round}");
                     found.add(Invariant::I22, parsed, &[line], text);

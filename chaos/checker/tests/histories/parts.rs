@@ -1,7 +1,7 @@
 //! The parts of signatures, with and without a traitor.
 
 use checker::Invariant;
-use checker::history::Event;
+use checker::history::{Entry, Event};
 
 use crate::baker::{Baker, Message};
 use crate::world::{World, accepted, rejected, rejected_at};
@@ -48,7 +48,7 @@ fn a_node_makes_parts_for_one_message_in_each_round() {
 }
 
 #[test]
-fn only_a_restart_lets_a_traitor_get_a_second_part() {
+fn only_a_replaced_entry_excuses_a_second_part() {
     let after = |events: &[&Event]| {
         let (mut world, [_, second], _) = asked();
         for event in events {
@@ -58,9 +58,26 @@ fn only_a_restart_lets_a_traitor_get_a_second_part() {
         world.result()
     };
     let (traitor, boot) = (Event::Traitor { node: 1 }, Event::Boot { node: 2, counter: 7 });
-    rejected(&after(&[&traitor]), Invariant::I22, "parts for two messages");
-    accepted(&after(&[&traitor, &boot]));
-    accepted(&after(&[&boot, &traitor]));
+    let (world, ..) = asked();
+    let mut events = world.lines.iter().map(|line| &line.event);
+    let applied = events.find(|event| matches!(event, Event::Applied { node: 2, .. })).unwrap();
+    let &Event::Applied { entry, .. } = applied else { panic!("{applied:?}") };
+    let [replaced, later] = [0, 1].map(|more| Event::Truncated { node: 2, from: entry.index + more });
+    let [own, foreign] = [entry, Entry { term: 99, ..entry }].map(|upto| Event::SnapshotDurable { node: 2, upto });
+    accepted(&after(&[&traitor, &boot, &replaced]));
+    accepted(&after(&[&boot, &traitor, &replaced]));
+    accepted(&after(&[&traitor, &boot, &foreign]));
+    for events in [
+        &[&traitor][..],
+        &[&traitor, &replaced],
+        &[&traitor, &boot],
+        &[&traitor, &boot, &later],
+        &[&traitor, &boot, &own],
+        &[&traitor, &boot, applied, &replaced],
+        &[&boot, &replaced, &traitor],
+    ] {
+        rejected(&after(events), Invariant::I22, "parts for two messages");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod confirmed;
 mod copies;
 mod forms;
+mod hostile;
 mod leaders;
 mod restarts;
 mod simulated;

@@ -7,6 +7,7 @@ use tezos::Sharing;
 
 use super::*;
 use crate::keys::share_file::{self, Locked, ShareFile};
+use crate::keys::shared_keys::{self, SharedKeys};
 
 /// A share of format 1, as version 0.6.0 has written it under [`PASSWORD`].
 const GOLDEN: &str = include_str!("format-1.share");
@@ -32,6 +33,56 @@ fn a_share_of_format_1_opens_and_is_written_the_same() {
     assert_eq!(fs::read_to_string(path).unwrap(), GOLDEN);
     let holding = keys.load().unwrap().holding(&share.key()).unwrap();
     assert_eq!(holding.shares[0].to_string(), "any 2 of nodes 1, 2 and 3 can sign");
+}
+
+#[test]
+fn a_share_of_format_2_opens_only_with_its_own_number() {
+    let (keys, golden) = (TestKeys::new(), include_str!("format-2.share"));
+    let share = ShareFile::parse(golden).unwrap();
+    assert_eq!(fs::read_to_string(share.store(&keys.key_dir(), None).unwrap()).unwrap(), golden);
+    assert!(ShareFile::parse(&golden.replace(r#""number": 1"#, r#""number": 9"#)).unwrap_err().contains("`split`"));
+}
+
+#[test]
+fn the_records_of_format_1_open_and_damaged_ones_do_not() {
+    let (keys, golden) = (TestKeys::new(), include_str!("shared-keys-format-1.json"));
+    let file = keys.key_dir().join(shared_keys::FILE);
+    keys.write(&file, golden, 0o600);
+    let records = SharedKeys::of_disk(&keys.key_dir()).unwrap();
+    let share = ShareFile::parse(include_str!("format-2.share")).unwrap();
+    assert_eq!(records.0[&share.key()].splits.newest, share.split);
+    let bakers = records.bakers(&share.key(), &[]);
+    assert!(bakers.len() == 1 && golden.matches("edpk").count() == 2, "one of two is revoked");
+    for damaged in [&golden[..golden.len() / 2], &golden.replace(r#""format": 1"#, r#""format": 2"#)] {
+        keys.write(&file, damaged, 0o600);
+        assert!(SharedKeys::of_disk(&keys.key_dir()).unwrap_err().what.contains("is damaged"));
+    }
+}
+
+#[test]
+fn a_reload_decrypts_only_what_has_changed() {
+    let keys = TestKeys::new();
+    let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+    let write =
+        || file::write(&keys.key_dir(), secret.public_key(), &secret.encrypt(PASSWORD.as_bytes()).unwrap()).unwrap();
+    write();
+    let key = ShareFile::parse(GOLDEN).unwrap().key();
+    ShareFile::parse(GOLDEN).unwrap().store(&keys.key_dir(), None).unwrap();
+    let keyring = keys.load().unwrap().with_bakers(vec![secret.public_key().clone()]);
+    let open = || {
+        keyring.reload(false, Duration::ZERO).unwrap();
+        (
+            keyring.signer(&secret.public_key().hash(), SignatureMode::Recorded).unwrap(),
+            keyring.shares(&key).unwrap().remove(0),
+        )
+    };
+    let (before, again) = (open(), open());
+    assert!(Arc::ptr_eq(&before.0, &again.0) && Arc::ptr_eq(&before.1, &again.1));
+    write();
+    assert!(!Arc::ptr_eq(&before.0, &open().0));
+    let KeystoreConfig::File { password, .. } = &keys.sources()[0] else { panic!("no key files") };
+    keys.write(&password.path().unwrap(), "another", 0o600);
+    assert_eq!(keyring.check_files().unwrap_err().exit, Exit::Password);
 }
 
 #[test]

@@ -294,7 +294,7 @@ impl RaftNetworkV2<Types> for Link {
 /// Returns the body of a snapshot message: the length of the frame (4 bytes, little-endian), the
 /// frame with the metadata, and the bytes of the state machine, which have their own checksum. A
 /// frame alone could not hold them all.
-fn join_snapshot(frame: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+pub fn join_snapshot(frame: &[u8], data: &[u8]) -> Option<Vec<u8>> {
     let length = u32::try_from(frame.len()).ok()?;
     Some([&length.to_le_bytes()[..], frame, data].concat())
 }

@@ -99,7 +99,7 @@ impl PeerState {
     }
 
     /// Returns the boot and the number of the last trusted hello.
-    pub(crate) fn last_hello(&self) -> Option<(Boot, u64)> {
+    pub fn last_hello(&self) -> Option<(Boot, u64)> {
         Some((self.trusted?, self.sequence))
     }
 

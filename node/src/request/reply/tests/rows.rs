@@ -168,7 +168,7 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
             refused(Refusal::NotFromBaker),
             403,
             "bad_authentication",
-            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only for the keys of `bakers` in node.toml; run `quorate key check`",
+            "invalid authentication signature: key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is shared, and signs only for the keys that each node trusts; run `quorate key check`",
         ),
         (
             refused(Refusal::AboveHead { requested: at(900, 0), head: Level::new(500).unwrap() }),

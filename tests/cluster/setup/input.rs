@@ -1,0 +1,176 @@
+//! What people paste and type: secrets with more lines than expected, and values with their labels.
+
+use std::os::unix::fs::{lchown, symlink};
+
+use serde_json::json;
+use test_kit::hostile::{TEXT, is_raw};
+use tezos::{Curve, SecretKey};
+
+use super::site::{SCRIPT, Site};
+
+const ASKED: &str = "paste the secret key (it stays hidden), then press Enter:";
+
+/// Returns a site whose first machine is a cluster with the baker's key.
+fn alone() -> (Site, String) {
+    let site = Site::new();
+    let line = site.script(1, SCRIPT).unwrap();
+    (site, line.trim().to_owned())
+}
+
+#[test]
+fn no_line_of_a_paste_is_left_for_the_shell_r32() {
+    let (site, _) = alone();
+    let encrypted = SecretKey::generate(Curve::P256).unwrap().encrypt(b"typed").unwrap();
+    let two = r#"[ { "name": "a", "value": "unencrypted:$SECRET" },
+
+  { "name": "b", "value": "unencrypted:$OTHER_SECRET" } ]"#;
+    let (start, end) =
+        site.real("$OTHER_SECRET").split_at_checked(40).map(|(a, b)| (a.to_owned(), b.to_owned())).unwrap();
+    for (words, dialog) in [
+        (
+            "key import",
+            format!("{ASKED} «Hash: $OTHER\n\nPublic Key: edpk\n\nSecret Key: $OTHER_SECRET\n\nrest» $OTHER"),
+        ),
+        ("key import", format!("{ASKED} «Hash: $OTHER\r\nSecret Key: $OTHER_SECRET\r\nrest\r» $OTHER")),
+        (
+            "key import",
+            format!("{ASKED} «root@old:~# cat secret_keys\n{two}\nroot@old:~# » Which key (a, b)? «b» $OTHER"),
+        ),
+        ("key import", format!("{ASKED} «$SECRET\n$OTHER_SECRET» ... press Enter: «» ... several secret keys;")),
+        ("key import", format!("{ASKED} «{start}» no complete key yet; ... Enter: «{end}» $OTHER")),
+        ("key import", format!("{ASKED} «{}\n$OTHER_SECRET» $OTHER", "x ".repeat(3_000))),
+        (
+            "key import",
+            format!("{ASKED} «{encrypted}» password of the key: «tipx\u{7f}\u{15}typed» * * the secret key is in"),
+        ),
+        ("key disable $BAKER", "... to continue: «Hash: $BAKER\n\nSecret Key: $SECRET» quorate: canceled;".to_owned()),
+    ] {
+        site.run_before_shell(1, words).ends(0, &format!("{dialog} ... ended «next» rest=next"));
+    }
+}
+
+#[test]
+fn an_address_or_key_is_taken_with_what_was_copied_around_it() {
+    let site = Site::new();
+    let setup = "setup --secret-key-file key --yes --name n1 --address 10.0.0.1/24 --octez-node http://10.0.0.10 \
+                 --baker https://tzkt.io/$BAKER/operations --authorized-key 'Public Key: $CLIENT_KEY,'";
+    let line = site.script(1, setup).unwrap().trim().to_owned();
+    let code = line.rsplit(' ').next().unwrap();
+    for (words, why) in [
+        (format!("join 10.0.0.1:7201 {code}"), "is not the port of a node for other nodes"),
+        (format!("join 10.0.0.1/status {code}"), "has a path"),
+        ("setup --address 10.0.0.2:8000".to_owned(), "leave out the port"),
+        ("setup --address 10.0.0.2 --name zürich".to_owned(), "a to z"),
+        ("setup --no-key --yes --octez-node https://10.0.0.10:8732".to_owned(), "write http:// if"),
+        (
+            "setup --no-key --yes --octez-node 10.0.0.10 --heartbeat-url 'http://10.0.0.10:8732/${UUID}'".to_owned(),
+            "placeholder",
+        ),
+        ("key disable '$BAKER, $OTHER'".to_owned(), "several keys"),
+        ("key disable 'Hash: $BAKERx'".to_owned(), "wrong checksum"),
+    ] {
+        let said = site.script(2, &words).unwrap_err();
+        assert!(said.contains(why), "{words}: {said}");
+    }
+    site.script(2, &format!("join '$ {line}'")).unwrap();
+    site.script(3, &format!("join http://root@10.0.0.1/ {code}")).unwrap();
+    site.script(1, "key edit 'Hash: $BAKER.' --authorized-key None --yes").unwrap();
+    assert_eq!(site.unsigned_status(8_012_371), "200");
+}
+
+#[test]
+fn a_new_address_moves_every_line_or_none() {
+    let (site, _) = alone();
+    let file = site.sh(1, "cat node.toml").unwrap();
+    let signer = site.real("\"10.0.0.1:6732\"");
+    site.write(1, "node.toml", &file.replace(&signer, &signer.replacen('1', "\\u0031", 1)));
+    let moving = "setup --yes --address 10.0.0.4";
+    assert!(site.script(1, moving).unwrap_err().contains("yourself"));
+    site.write(1, "node.toml", &file.replace(&signer, &signer.replace('"', "'")));
+    site.script(1, moving).unwrap();
+    assert!(!site.sh(1, "cat node.toml").unwrap().contains(&site.real("10.0.0.1:")));
+}
+
+#[test]
+fn join_names_an_octez_node_that_was_not_sent() {
+    let site = Site::new();
+    let line = site.script(1, &SCRIPT.replace("node 10.0.0.10", "node http://u:pw@10.0.0.10:8732")).unwrap();
+    let join = site.run(2, line.trim().strip_prefix("quorate ").unwrap());
+    join.ends(0, "... may contain a secret, so it stays there. ... quorate setup --octez-node URL ...");
+}
+
+#[test]
+fn no_output_has_the_raw_text_of_an_octez_node_or_a_file() {
+    let (site, _) = alone();
+    site.chain("is_bootstrapped", &json!({ "bootstrapped": true, "sync_state": TEXT }));
+    site.until(1, "check", "state: a MARK");
+    let table = json!({ "keys": ["$BAKER"], "chain_ratchet": "dynamodb", "ddb_table": "a; id", "aws_region": TEXT });
+    site.write(1, "keys.json", &table.to_string());
+    let entry = json!({ "name": TEXT, "value": "ledger://" });
+    site.write(1, "secret_keys", &json!([entry, entry]).to_string());
+    site.sh(1, "echo x >'my password' && chmod 644 'my password'").unwrap();
+    site.write(1, "encrypted", &SecretKey::generate(Curve::P256).unwrap().encrypt(b"x").unwrap().to_string());
+    for (words, expected) in [
+        ("cluster status", "state: a MARK"),
+        ("key enroll $BAKER --head http://10.0.0.10:8732 --yes", "state: a MARK"),
+        ("key enroll $BAKER --watermarks tacoinfra:keys.json --yes", "--table-name 'a; id' --region $'a\\x0aMARK"),
+        ("key import --file secret_keys", "a MARK"),
+        ("key import --file encrypted --password-file 'my password'", "`chmod go-rwx 'my password'`"),
+    ] {
+        let (Ok(said) | Err(said)) = site.script(1, words);
+        assert!(said.contains(expected) && !is_raw(&said), "{words}: {said}");
+    }
+    assert!(!is_raw(&site.sh(1, "cat node.log").unwrap()));
+}
+
+#[test]
+fn a_wrong_field_of_a_backup_or_list_is_named() {
+    let (site, _) = alone();
+    let backup = site.script(1, "watermarks export").unwrap();
+    for (from, to, why) in [
+        ("\"baker\"", "\"BAKER\"", "the field `role` of a key is wrong"),
+        ("failing_noop", "fly", "the field `operations[0]` of a key is wrong"),
+        ("\"role\"", "\"other\"", "backup of an earlier version"),
+    ] {
+        site.write(1, "backup.json", &backup.replace(from, to));
+        let said = site.script(1, "cluster recover --watermarks backup.json").unwrap_err();
+        assert!(said.contains(why), "{said}");
+    }
+    let edit = "key edit $BAKER --yes --authorized-keys-file authorized_keys";
+    site.write(1, "authorized_keys", "");
+    assert!(site.script(1, edit).unwrap_err().contains("is empty"));
+    site.write(1, "authorized_keys", "$ cat authorized_keys\n[ { \"name\": \"a\", \"value\": \"$CLIENT_KEY\" } ]\n$ ");
+    site.script(1, edit).unwrap();
+}
+
+#[test]
+fn root_follows_no_link_of_another_user() {
+    if !rustix::process::geteuid().is_root() {
+        return test_kit::skip("only root can give a link to another user");
+    }
+    let (site, _) = alone();
+    site.write(2, "of-root/file", "unchanged");
+    let link = |name: &str, to: &str| {
+        std::fs::remove_file(site.path(1, name)).ok();
+        symlink(site.path(2, to), site.path(1, name)).unwrap();
+        lchown(site.path(1, name), Some(65_534), None).unwrap();
+    };
+    site.write(1, "backups/marks.json", "");
+    link("backups/marks.json.new", "of-root/file");
+    site.script(1, "watermarks export --out backups").unwrap();
+    link("out", "of-root");
+    link("password-link", "of-root/file");
+    let refused = |words: &str| {
+        let said = site.script(1, words).unwrap_err();
+        assert!(said.contains("so root does not follow it"), "{words}: {said}");
+    };
+    refused("watermarks export --out out/below");
+    refused("key import --file key --password-file password-link");
+    site.kill(1);
+    link("data/admin.sock", "of-root/file");
+    refused("status");
+    site.sh(1, "rm data/admin.sock && mv data/keys keys-before").unwrap();
+    link("data/keys", "of-root");
+    refused("key import --file key");
+    assert_eq!(site.sh(2, "ls of-root && cat of-root/file").unwrap(), "file\nunchanged");
+}
