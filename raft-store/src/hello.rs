@@ -127,7 +127,9 @@ impl PeerRecord {
         self.boot = Some(hello.boot);
         self.vote = hello.vote;
         self.committed = self.committed.max(hello.committed);
-        self.address = Some(hello.address.to_string());
+        if hello.address.is_specific() {
+            self.address = Some(hello.address.to_string());
+        }
         Ok(())
     }
 

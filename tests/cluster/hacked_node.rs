@@ -119,7 +119,7 @@ async fn outputs(world: &World, node: u64) -> String {
         assert!(path != "/" || !text.contains("<MARK>"), "{text}");
         all.push(text);
     }
-    let status: Value = serde_json::from_str(all.last().unwrap()).unwrap();
+    let status: Value = serde_json::from_str(&world.said(node, &["status", "--json"]).await.1).unwrap();
     for problem in status["problems"].as_array().unwrap() {
         assert!(!problem["commands"].to_string().contains(MARK), "{problem}");
     }
@@ -139,12 +139,8 @@ async fn no_output_has_the_raw_text_of_a_peer() {
     let pins = PinSet::new(binding.members.iter().map(|(id, member)| (member.fingerprint, *id)).collect());
     let service = Arc::new(Hacked { dir, key: world.key(Curve::Ed25519).hash(), stage: 0.into(), sequence: 1.into() });
     tokio::spawn(transport.serve(pins, Arc::<Hacked>::clone(&service)).unwrap());
-    let shown = [
-        "has no effect now: a MARK",
-        "is not trusted: a MARK",
-        "this is not HOST:PORT",
-        "The last call failed: a MARK",
-    ];
+    let shown =
+        ["has no effect now: a MARK", "is not trusted: a MARK", "does not answer", "The last call failed: a MARK"];
     for (stage, expected) in (0..).zip(shown) {
         service.stage.store(stage, Ordering::Relaxed);
         let look = || async {

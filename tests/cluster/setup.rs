@@ -150,9 +150,9 @@ fn only_the_question_with_the_mistake_comes_again() {
             ufw allow proto tcp from 10.0.0.2 to any port 7101";
     site.run(2, &line.replace(parts[1], "10.0.0.9")).ends(1, firewall);
     site.run(2, &line.replace(parts[3], "PFAJ7"))
-        .ends(64, "quorate: there is a typing error in part 2 of the code, PFAJ7.");
+        .ends(64, "quorate: the code has a typing error in part 2 of 4. Copy the whole line again.");
     site.run(2, &parts[..4].join(" "))
-        .ends(64, "quorate: the code has 4 parts, and this is not all of it. Copy the whole line.");
+        .ends(64, "quorate: the code has 4 parts of 5 characters, and its end is missing. Copy the whole line again.");
     assert!(!site.path(2, "node.toml").exists());
     site.write(4, "node.toml", "data_dir = 'd'\npeers = { address = '10.0.0.4:7101', listen = '10.0.0.4:0' }\n[[keystore]]\nbackend = 'file'\npassword_file = 'p'");
     site.run(4, &line).ends(1, "quorate: 10.0.0.4 does not answer on port 7101: ... from 10.0.0.1 to any port 7101");

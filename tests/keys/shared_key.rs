@@ -237,6 +237,8 @@ async fn an_hsm_seals_a_share() {
     world.kill(1);
     world.kill(2);
     world.start(2);
+    let reload = || async { world.node(2).run(&["key", "reload"]).await.map_err(|error| error.what) };
+    wait_for("the token", PATIENCE, reload).await.unwrap();
     let whole = old.whole(&world);
     signs(&mut world, &whole).await;
 }

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use node::config::{CONFIG, Config};
+use node::config::{CONFIG, Config, HeartbeatUrl};
 use node::exit::{Exit, ExitError};
 use node::http::tls::Certificate;
 use node::keys::share_file;
@@ -182,6 +182,7 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
         let what = format!("{}: log.level: {error}", file.display());
         return Err(ExitError::new(Exit::Config, what));
     }
+    config.heartbeat_url.iter().try_for_each(HeartbeatUrl::check).map_err(|what| ExitError::new(Exit::Config, what))?;
     config.check_disks()?;
     // The node must be able to open these files. Any user may check the rest.
     user::become_owner(&config).ok();

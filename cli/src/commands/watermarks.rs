@@ -89,7 +89,7 @@ fn export_disk(data_dir: &Path) -> Result<WatermarkExport, ExitError> {
     let export = || {
         user::become_owner_of(data_dir)?;
         let export = recovery::export_disk(&DataDir::open(data_dir, None)?)?;
-        Ok(export.with_shared(&SharedKeys::of_disk(data_dir)?, &[].into()))
+        Ok(export.with_shared(&SharedKeys::of_disk(data_dir)?))
     };
     user::on_own_thread(export)
 }

@@ -4,7 +4,7 @@
 use std::fs::{self, DirBuilder, Metadata};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use node::config::Config;
@@ -63,6 +63,8 @@ pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 /// Checks that no link on a path leads root from another user's directory to a file that is not that user's.
 pub(crate) fn check_links(path: &Path) -> Result<(), ExitError> {
+    // With a slash at its end, a link looks like its target.
+    let path: PathBuf = path.components().collect();
     for part in path.ancestors().filter(|_| geteuid().is_root()) {
         let (Ok(link), Ok(to)) = (fs::symlink_metadata(part), fs::read_link(part)) else { continue };
         let target = fs::metadata(part);

@@ -1,6 +1,6 @@
 //! `GET /watermarks`: the high watermarks of all keys, as a backup or for another signer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -89,12 +89,12 @@ impl WatermarkExport {
         Some(Self { confirmed, ..Self::of(&state, applied, cluster, peers) })
     }
 
-    /// Adds what a node knows of shared keys. The `others` are those that only its peers call shared.
+    /// Adds what a node knows of shared keys. What its peers only claim could block a recovery, so it is left out.
     #[must_use]
-    pub fn with_shared(mut self, records: &SharedKeys, others: &BTreeSet<PublicKeyHash>) -> Self {
+    pub fn with_shared(mut self, records: &SharedKeys) -> Self {
         for key in &mut self.keys {
             key.splits = records.0.get(&key.public_key_hash).map(|record| record.splits.clone());
-            key.shared = key.splits.is_some() || others.contains(&key.public_key_hash);
+            key.shared = key.splits.is_some();
         }
         self
     }
@@ -163,7 +163,7 @@ impl Admin {
         if let Some(own) = export.voters.get_mut(&export.node) {
             own.address.clone_from(&self.config.peers_address);
         }
-        Some(export.with_shared(&self.keyring.records(), &self.observer.facts().shared_keys))
+        Some(export.with_shared(&self.keyring.records()))
     }
 }
 

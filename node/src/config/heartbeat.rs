@@ -15,6 +15,19 @@ impl HeartbeatUrl {
     pub const fn secret(&self) -> &Url {
         &self.0
     }
+
+    /// Checks that its path has no placeholder. Earlier versions have started with one, so this one does too.
+    pub fn check(&self) -> Result<(), String> {
+        let path = self.0.path();
+        let is_variable = path.rsplit_once("/$").is_some_and(|(_, name)| !name.contains(char::is_lowercase));
+        // The others are `…`, `<` and `{`.
+        match is_variable || ["...", "%E2%80%A6", "%3C", "%7B"].iter().any(|mark| path.contains(mark)) {
+            true => {
+                Err(format!("the URL at {self} has a placeholder; copy the whole ping or push URL of your service"))
+            }
+            false => Ok(()),
+        }
+    }
 }
 
 impl TryFrom<String> for HeartbeatUrl {
@@ -22,10 +35,6 @@ impl TryFrom<String> for HeartbeatUrl {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let text = tezos::typed::trim(&text);
-        let is_variable = text.rsplit_once("/$").is_some_and(|(_, name)| !name.contains(char::is_lowercase));
-        if text.ends_with("...") || text.contains(['…', '<', '>', '{', '}']) || is_variable {
-            return Err("this URL has a placeholder; copy the whole ping or push URL of your service");
-        }
         // A space in the middle is from a copied command, such as `curl URL`.
         let is_one = |url: &Url| matches!(url.scheme(), "http" | "https") && !text.contains(char::is_whitespace);
         let url = Url::parse(text).ok().filter(is_one).map(Self);

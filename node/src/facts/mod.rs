@@ -139,7 +139,7 @@ impl Observer {
             name: self
                 .name_of(&facts.note, member.fingerprint)
                 .map_or_else(|| format!("n{id}"), |name| name.to_string()),
-            address: match hello {
+            address: match hello.filter(|hello| hello.address.is_specific()) {
                 Some(hello) => hello.address.clone(),
                 None if own => self.config.peers_address.clone(),
                 None => member.address.clone(),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use status::{Note, OldNode};
-use tezos::{PublicKey, PublicKeyHash};
+use tezos::{Curve, PublicKey, PublicKeyHash};
 
 use super::Observer;
 use crate::cluster::{Capabilities, View};
@@ -21,7 +21,8 @@ impl Observer {
         let hellos = view.members.keys().filter_map(|id| view.peers.get(id)?.hello.as_ref());
         let held = hellos.flat_map(|hello| Capabilities::shares_in(hello).into_keys());
         let noted = self.notes_of_peers(view).flat_map(|note| note.shared.into_keys());
-        self.keyring.records().0.into_keys().chain(held).chain(noted).collect()
+        let all = self.keyring.records().0.into_keys().chain(held).chain(noted);
+        all.filter(|key| key.curve() == Curve::Bls12_381).collect()
     }
 
     /// Stores the newest splits that the other members know.

@@ -37,6 +37,7 @@ pub mod token;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
@@ -46,6 +47,7 @@ use serde::{Deserialize, Serialize};
 use tezos::printed::read_some_line;
 use tezos::{PublicKey, PublicKeyHash};
 
+use crate::config::KeystoreConfig;
 pub use error::SignError;
 pub use keyring::{Keyring, no_bakers};
 use share::Share;
@@ -130,4 +132,10 @@ impl KeystoreProblems {
         self.warnings.extend(other.warnings);
         self.restarting |= other.restarting;
     }
+}
+
+/// Returns the files of all keystores that have a key or a share, also those of an interrupted import.
+pub fn secret_files(keystores: &[KeystoreConfig]) -> impl Iterator<Item = (PublicKeyHash, PathBuf)> {
+    let files = keystores.iter().filter_map(KeystoreConfig::dir).flat_map(std::fs::read_dir).flatten().flatten();
+    files.filter_map(|file| Some((file.path().file_prefix()?.to_str()?.parse().ok()?, file.path())))
 }

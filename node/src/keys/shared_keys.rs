@@ -136,7 +136,8 @@ impl SharedKeys {
             }
             record.generation = key.generation;
             record.used.extend(authorized.into_iter().map(PublicKey::hash));
-            let foreign = others.0.values().filter(|other| other.used.is_disjoint(&record.used));
+            // The operator has said nothing about this key, if `bakers` of the configuration counts.
+            let foreign = others.0.values().filter(|it| record.trusted.is_empty() && it.used.is_disjoint(&record.used));
             let taken: BTreeSet<_> = foreign.flat_map(|other| &other.used).chain(&record.used).collect();
             record.revoked.extend(rest.into_iter().map(PublicKey::hash).filter(|baker| taken.contains(baker)));
         }

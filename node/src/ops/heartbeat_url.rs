@@ -40,6 +40,7 @@ pub(crate) async fn send(url: HeartbeatUrl, observer: Arc<Observer>) {
 
 /// Sends one heartbeat.
 pub async fn request(url: &HeartbeatUrl) -> Result<(), String> {
+    url.check()?;
     let failed = |error: reqwest::Error| format!("{url} does not answer: {}", describe(&error.without_url()));
     let http = http_client::for_url(url.secret().as_str(), PATIENCE).map_err(failed)?;
     let mut answer = http.get(url.secret().clone()).send().await.map_err(failed)?;

@@ -111,7 +111,7 @@ fn no_output_has_the_raw_text_of_an_octez_node_or_a_file() {
     site.sh(1, "echo x >'my password' && chmod 644 'my password'").unwrap();
     site.write(1, "encrypted", &SecretKey::generate(Curve::P256).unwrap().encrypt(b"x").unwrap().to_string());
     for (words, expected) in [
-        ("cluster status", "state: a MARK"),
+        ("cluster status", "nodes may fail"),
         ("key enroll $BAKER --head http://10.0.0.10:8732 --yes", "state: a MARK"),
         ("key enroll $BAKER --watermarks tacoinfra:keys.json --yes", "--table-name 'a; id' --region $'a\\x0aMARK"),
         ("key import --file secret_keys", "a MARK"),
@@ -164,7 +164,9 @@ fn root_follows_no_link_of_another_user() {
         let said = site.script(1, words).unwrap_err();
         assert!(said.contains("so root does not follow it"), "{words}: {said}");
     };
-    refused("watermarks export --out out/below");
+    for out in ["out/below", "out/", "out/."] {
+        refused(&format!("watermarks export --out {out}"));
+    }
     refused("key import --file key --password-file password-link");
     site.kill(1);
     link("data/admin.sock", "of-root/file");

@@ -35,9 +35,9 @@ fn made(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
 fn import(site: &Site, machine: u8, shares: &str) {
     let password = &made(site).1[&format!("node-{machine}")];
     let words = command("**3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
-    let stored = format!("* * the share of node {machine} is in ...");
+    let stored = format!("... the share of node {machine} is in");
     site.run(machine, &words)
-        .ends(0, &format!("password of this share: «{password}» {stored} {stored} experimental: ..."));
+        .ends(0, &format!("password of this share: «{password}» {stored} {stored} ... experimental: ..."));
 }
 
 /// Returns the public key of each secret in the files below a directory that is plain, or opens with this password.
@@ -63,7 +63,7 @@ fn secrets(dir: &Path, password: &[u8]) -> Vec<PublicKey> {
 fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     let site = Site::of_three();
     site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();
-    let commands = "... octez-client set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
+    let commands = "... set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
     site.run(5, &format!("{} >made", command("**2. "))).ends(0, commands);
     let (keys, passwords) = made(&site);
     assert_eq!((keys.len(), passwords.len()), (2, 4));
@@ -71,7 +71,11 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     let enroll = command("**4. ")
         .replace("CONSENSUS", &keys[0].hash().to_string())
         .replace("COMPANION", &keys[1].hash().to_string());
-    assert!(site.sh(5, "cat stick/shares/commands.txt").unwrap().contains(enroll.split(" --head").next().unwrap()));
+    assert!(
+        site.sh(5, "test ! -e stick/shares/commands.txt && cat safe/whole.key.txt")
+            .unwrap()
+            .contains(enroll.split(" --head").next().unwrap())
+    );
     site.run(1, &enroll).ends(0, "... to continue: «yes» ... every node can sign with them");
     assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
 
@@ -99,7 +103,7 @@ fn replace_node_3(site: &Site, key: &PublicKey, password: &str) {
     site.run(4, &invite.line()).ends(0, "n1 has a share of a key. This machine needs its own, ...");
     invite.ends(1, "... It gets a vote but no share, ... (yes/no): «yes» ... no share is ever sent; ...");
     assert!(site.signs_with(key, 4, 8_012_373) && site.key_files(4) == 0);
-    site.run(4, "key import --file ../5/safe/whole.key").ends(1, "... only `quorate key split` reads; ...");
+    site.run(4, "key import --file ../5/safe/whole.key").ends(1, "... which only `quorate key split` reads; ...");
     site.until(1, "key check", "`quorate key split --key whole.key --nodes 1,2,4`");
     let slip = password.replacen('-', "-X", 1);
     let typed = format!(

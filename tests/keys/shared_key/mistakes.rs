@@ -28,7 +28,12 @@ async fn a_node_without_a_share_knows_that_the_key_is_shared() {
     split.import(&world, &[1]).await;
     split.enroll(&world, &[]).await;
     says(&world, 2, &["check"], &format!("The whole key of {} is on n3", split.hash())).await;
-    assert!(!says(&world, 3, &["key", "send", "--yes"], "it is a shared key").await);
+    assert!(!says(&world, 3, &["key", "send", "--yes"], "no share is ever sent").await);
+    // The other node refuses it too.
+    let admin = cli::local::AdminClient::new(&world.node(3).data_dir().join("admin.sock"), PATIENCE).unwrap();
+    let to = admin.status().await.unwrap().nodes[1].fingerprint;
+    let sent = format!("{:?}", admin.send_keys(&[to], &[whole.public_key().hash()]).await);
+    assert!(sent.contains("it is a shared key"), "{sent}");
     says(&world, 2, &["watermarks", "export"], r#""shared":true,"splits":{"newest":{"number":1,"#).await;
     (1..=3).for_each(|node| world.kill(node));
     let (stored, said) = import_whole(&world, 2, &whole).await;

@@ -80,3 +80,22 @@ async fn the_request_key_of_one_baker_gets_nothing_of_another() {
     assert!(signs_for(&other_secret, &mut world, &theirs).await);
     assert!(!signs_for(&other_secret, &mut world, &ours).await);
 }
+
+#[tokio::test]
+async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
+    let (mut world, (new, new_secret)) = (start(&[]).await, request_key());
+    let splits = [Split::run(&world, "a", &[]).await, Split::run(&world, "b", &[]).await];
+    for split in &splits {
+        split.import(&world, &[1, 2, 3]).await;
+        split.enroll(&world, &[]).await;
+    }
+    authorize(&world, &splits[1], &new).await;
+    for node in [1, 2, 3] {
+        let both = ["--authorized-key", BAKER, "--authorized-key", &new];
+        world.quorate(node, &[&["key", "trust", splits[0].hash(), splits[1].hash()], &both[..]].concat()).await;
+    }
+    assert!(signs_for(&new_secret, &mut world, &splits[1]).await);
+    says(&world, 1, &["key", "check"], &format!("signs for {new}, which is not its authorized key")).await;
+    authorize(&world, &splits[0], &new).await;
+    assert!(signs_for(&new_secret, &mut world, &splits[0]).await);
+}

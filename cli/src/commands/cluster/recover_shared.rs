@@ -30,8 +30,10 @@ pub(super) async fn check(config: &Config, node: &AdminClient, old: &OldCluster)
         let own = share_file::stored(&config.keystores).filter(|(_, share)| share.key() == hash).last();
         let Some(((_, own), splits)) = own.zip(key.splits.as_ref()) else { continue };
         if splits.retires(&own) {
+            let next = splits.newest.as_ref().map_or(1, |newest| newest.number.saturating_add(1));
             return Err(ExitError::failed(format!(
-                "the share of {hash} here is of a retired split, so nothing was changed; {split}"
+                "the share of {hash} here is of a retired split, so nothing was changed; {split}. With an older copy \
+                 of the whole key, add `--number {next}`"
             )));
         } else if own.split.is_some() && own.split == splits.newest {
             output::note(&format!("WARNING: the shares of {hash} fit those on the lost disks. Soon, {split}"));

@@ -214,8 +214,7 @@ pub(in crate::commands) async fn send(
     yes: bool,
 ) -> Result<(), ExitError> {
     let (node, status, (keys, _)) = (machine.node()?, machine.status().await?, enabled(machine).await?);
-    let reports = node.keys().await?;
-    let (shared, keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| reports.is_shared(*key));
+    let (shared, keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| status.shared_keys.contains(key));
     let mut failures = Vec::new();
     if !print_missing(&node, &shared).await {
         failures.push("no share is ever sent. Import each one on its own node.".to_owned());

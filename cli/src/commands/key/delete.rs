@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use node::admin::KeyReports;
 use node::config::{Config, KeystoreConfig};
 use node::exit::ExitError;
 use node::keys::{file, sealed};
@@ -10,7 +11,6 @@ use raft_store::disk;
 use status::words::and;
 use tezos::PublicKeyHash;
 
-use super::keystore::reload;
 use super::shares::SharedKey;
 use crate::commands::args::key_hash;
 use crate::local::{AdminClient, output, with_node};
@@ -47,7 +47,18 @@ impl Delete {
             let removed = disk::remove(path).and_then(|()| path.parent().map_or(Ok(()), disk::sync_dir));
             removed.map_err(ExitError::io)?;
         }
-        reload(&config)?;
+        with_node(file, async |node| {
+            node.reload(false).await?;
+            let reports = node.keys().await?;
+            let left = and(self.keys.iter().filter(|key| has_whole(&reports, **key)));
+            left.is_empty().then_some(()).ok_or_else(|| {
+                ExitError::failed(format!(
+                    "no file here has {left}, but the node can still sign with it alone. If it is in an HSM, that may \
+                     have the only copy; only if you have another one, destroy it with the tools of the HSM. Then \
+                     restart the node"
+                ))
+            })
+        })?;
         output::line(&format!("done: this node has no whole key of {}", and(&self.keys)));
         output::note("SSDs and backups keep deleted files, so treat it as a key that has been online");
         Ok(())
@@ -61,17 +72,20 @@ pub(super) fn files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
     paths.flat_map(|path| [disk::staged(&path), path]).filter(|path| path.exists()).collect()
 }
 
+fn has_whole(reports: &KeyReports, key: PublicKeyHash) -> bool {
+    let report = reports.keys.iter().find(|report| report.public_key_hash == key);
+    report.is_some_and(|it| it.loaded && it.shared.as_ref().is_none_or(|it| it.has_whole_key))
+}
+
 /// Checks that this node signs as well without a whole key.
 async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Result<(), ExitError> {
     let (me, reports) = (node.status().await?.me, node.keys().await?);
-    let report = reports.keys.iter().find(|report| report.public_key_hash == key);
-    let has_it = report.is_some_and(|it| it.loaded && it.shared.as_ref().is_none_or(|it| it.has_whole_key));
-    let what = match (files(config, key).is_empty(), me) {
-        (true, _) if has_it => {
-            "is in an HSM; destroy it with the tools of that, then run `quorate key reload`".to_owned()
+    let has_it = has_whole(&reports, key) || !files(config, key).is_empty();
+    let what = match (has_it, me) {
+        (false, _) if reports.keys.iter().all(|it| it.public_key_hash != key) => {
+            "is not known here; see `quorate key list`".to_owned()
         }
-        (true, _) if report.is_none() => "is not known here; see `quorate key list`".to_owned(),
-        (false, Some(me)) if reports.enrolled(key).is_some_and(|it| it.enabled) => {
+        (true, Some(me)) if reports.enrolled(key).is_some_and(|it| it.enabled) => {
             let shares = node.shares(false).await?.into_iter().filter_map(|(id, it)| Some((id, it.ok()?)));
             let (shares, members): (BTreeMap<_, _>, _) = (shares.collect(), [].into());
             let statuses = node.key_status(&[key]).await?;

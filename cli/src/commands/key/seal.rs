@@ -13,7 +13,7 @@ use tezos::SecretKey;
 use super::keystore::{KeystoreArg, StoredKey};
 use super::secret::check_exists;
 use super::secret_input::{Input, SecretInput};
-use super::share_import::{self, ShareArgs};
+use super::share_import::ShareArgs;
 use super::token::with_token;
 use crate::local::output;
 
@@ -57,7 +57,7 @@ impl Seal {
                 });
             }
         };
-        share_import::check_not_shared(&config, &secret)?;
+        self.shares.check_whole(&config, &secret)?;
         with_token(&config, source, async |token| store(dir, token, sealing_key, &secret).await)?;
         let public_key = secret.public_key();
         let path = sealed::path(dir, &public_key.hash());

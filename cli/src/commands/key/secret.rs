@@ -12,7 +12,7 @@ use tezos::{Curve, SecretKey};
 use super::keystore::{KeystoreArg, StoredKey};
 use super::secret_input::{Input, SecretInput};
 use super::secret_text::SHARE;
-use super::share_import::{self, ShareArgs};
+use super::share_import::ShareArgs;
 use super::token::{self, Name, with_token};
 use crate::local::output;
 
@@ -74,7 +74,7 @@ impl Import {
         let keystore = self.keystore.find(&config)?;
         if let KeystoreConfig::Pkcs11(source) = keystore {
             let Input::Key(secret) = self.secret.read(None)? else { return Err(ExitError::failed(SHARE)) };
-            share_import::check_not_shared(&config, &secret)?;
+            self.shares.check_whole(&config, &secret)?;
             let name = self.name.key_name();
             let key = with_token(&config, source, async |token| Ok(token.import(&secret, &name).await?))?;
             let next = "import it on the other nodes too, then destroy the file";
@@ -83,7 +83,7 @@ impl Import {
         let (dir, password) = key_files(keystore, &self.name, false)?;
         match self.secret.read(Some(password))? {
             Input::Key(secret) => {
-                share_import::check_not_shared(&config, &secret)?;
+                self.shares.check_whole(&config, &secret)?;
                 write(&config, (dir, password), &secret, false, self.json)
             }
             Input::Shares(shares) => {

@@ -93,6 +93,15 @@ impl ShareArgs {
         reload(config)
     }
 
+    /// Checks a secret that is no share.
+    pub(super) fn check_whole(&self, config: &Config, secret: &SecretKey) -> Result<(), ExitError> {
+        if !self.authorized_key.is_empty() {
+            let what = "`--authorized-key` is for shares here; for a whole key, give it to `quorate key enroll`";
+            return Err(ExitError::new(Exit::Config, what));
+        }
+        check_not_shared(config, secret)
+    }
+
     fn trust(&self, config: &Config, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
         let trust = |records: &mut SharedKeys| {
             for key in keys.iter().filter(|_| !self.authorized_key.is_empty()) {
@@ -161,6 +170,9 @@ fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<(), ExitErr
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     let reports = runtime()?.block_on(node.keys()).ok();
     let signs_more = |policy: &Policy| policy.role == KeyRole::Baker || !policy.operations.is_empty();
+    if !files(config, key).is_empty() {
+        output::note(&format!("WARNING: from now on {key} is shared, and no node will accept its whole key again"));
+    }
     if reports.is_some_and(|reports| reports.enrolled(key).is_some_and(|enrolled| signs_more(&enrolled.policy))) {
         output::note(&format!(
             "WARNING: a share never signs an operation. Once the whole key is gone, {key} cannot vote, stake, pay or sign a text"
@@ -176,7 +188,7 @@ fn facts(config: &Config) -> Result<Facts, ExitError> {
 }
 
 /// Checks that a secret is neither the whole key of a shared one, nor a share.
-pub(super) fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<(), ExitError> {
+fn check_not_shared(config: &Config, secret: &SecretKey) -> Result<(), ExitError> {
     let (public_key, key) = (secret.public_key(), secret.public_key().hash());
     // A key that is here already only gets a new password.
     if key.curve() != Curve::Bls12_381 || !files(config, key).is_empty() {

@@ -113,15 +113,20 @@ impl Split {
         // First, because shares without it could not be made again, and no number may be used twice.
         if let Some((whole, path)) = whole.as_mut().zip(new_file.as_ref().or(self.key.as_ref())) {
             whole.splits = number.unwrap_or_default();
-            whole.write(&path.canonicalize().unwrap_or_else(|_new| path.clone()))?;
+            match new_file {
+                Some(_) => whole.write(path)?,
+                None => whole.write_again(path),
+            }
         }
         let is_flat = whole.is_none_or(|whole| whole.chosen_password);
         let passwords = holders.iter().map(|node| Ok((*node, password()?))).collect::<Result<_, ExitError>>()?;
-        let mut made = keys.iter().map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
-        let key = made.next().ok_or_else(|| invalid(SharingError::Curve))??;
-        let companion = made.next().transpose()?;
+        let made = keys.iter().map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
+        // Nobody has seen the password of a new file.
+        let made = made.collect::<Result<Vec<_>, _>>().inspect_err(|_| drop(new_file.as_deref().map(disk::remove)));
+        let mut made = made?.into_iter();
+        let (key, companion) = (made.next().ok_or_else(|| invalid(SharingError::Curve))?, made.next());
         let made = Made { key, companion, threshold, whole_key_file: new_file, whole_key_password, experimental: true };
-        let commands = self.commands(&made)?;
+        let commands = self.commands(&made);
         match self.json {
             true => output::json(&made)?,
             false => self.print(&made, is_flat, &commands),
@@ -220,10 +225,11 @@ impl Split {
         Ok(MadeKey { public_key_hash: hash, public_key, proof_of_possession: possession, shares, signers })
     }
 
-    /// Returns the commands that put new keys to use, and writes them to `commands.txt`.
-    fn commands(&self, made: &Made) -> Result<String, ExitError> {
+    /// Returns the commands that put new keys to use, and writes them beside the whole key. On the medium of the
+    /// shares, a hacked node could put its own key into them.
+    fn commands(&self, made: &Made) -> String {
         let Some(role) = self.role.as_deref().or_else(|| self.key.is_none().then_some("consensus")) else {
-            return Ok("When all nodes have their shares, run `quorate key check`. It deletes old shares.\n".to_owned());
+            return "When all nodes have their shares, run `quorate key check`. It deletes old shares.\n".to_owned();
         };
         let (mut imports, mut registers) = (String::new(), String::new());
         for (role, key) in [(role, &made.key)].into_iter().chain(made.companion.iter().map(|key| ("companion", key))) {
@@ -243,8 +249,10 @@ impl Split {
              # As the user of your baker, before you restart it:\n{imports}\n# With your manager key:\n{registers}",
             made.key.public_key_hash
         );
-        disk::write_atomically(&self.out.join("commands.txt"), &[commands.as_bytes()]).map_err(ExitError::io)?;
-        Ok(format!("Then these commands, which are also in {}:\n\n{commands}", self.out.join("commands.txt").display()))
+        let file = self.whole_key.as_ref().map(|file| file.with_added_extension("txt"));
+        let file = file.filter(|file| !file.exists() && disk::write_atomically(file, &[commands.as_bytes()]).is_ok());
+        let also = file.map(|file| format!(", which are also in {}", file.display())).unwrap_or_default();
+        format!("Then these commands{also}:\n\n{commands}")
     }
 
     fn print(&self, made: &Made, is_flat: bool, commands: &str) {

@@ -64,14 +64,22 @@ impl WholeKey {
         let text = serde_json::to_vec_pretty(self).map_err(ExitError::io)?;
         disk::write_atomically(path, &[&text, b"\n"]).map_err(ExitError::io)
     }
+
+    /// Stores the number of the last split. A pipe or a read-only medium cannot take it.
+    pub(super) fn write_again(&self, path: &Path) {
+        if path.canonicalize().ok().filter(|path| path.is_file()).is_none_or(|path| self.write(&path).is_err()) {
+            let (path, next) = (path.display(), self.splits.saturating_add(1));
+            output::note(&format!("warning: {path} cannot count this split; next time, add `--number {next}`"));
+        }
+    }
 }
 
-/// Warns of a whole key that has come to this machine together with a share.
+/// Warns of a whole key that has come to this machine.
 pub(super) fn warn_if_near(imported: &Path) {
     let imported = std::path::absolute(imported).unwrap_or_default();
     let near = imported.ancestors().take(3).flat_map(fs::read_dir).flatten().flatten();
     let keys = near.filter(|file| file.file_type().is_ok_and(|it| it.is_file())).map(|file| file.path());
-    for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key") && *path != imported) {
+    for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key")) {
         if path.ends_with("whole.key") || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text)) {
             output::note(&format!(
                 "WARNING: {} has a whole key, and this machine can read it. Move it to your offline computer: it may be \

@@ -116,10 +116,11 @@ impl Keyring {
     /// Returns all errors of key files. Then nothing has changed.
     pub fn reload(&self, retry_pins: bool, timeout: Duration) -> Result<KeystoreProblems, ExitError> {
         if !self.config.is_empty() {
-            let (mut known, _one_at_a_time) = (self.opened.lock(), self.remembering.lock());
+            let mut known = self.opened.lock();
             let (files, shares, opened) = known.open(&self.config);
             opened?;
             if let Some(home) = &self.home {
+                let _one_at_a_time = self.remembering.lock();
                 *self.records.write() = SharedKeys::load(home)?;
             }
             // First, so that a key whose file has given way to a share is never missing.
