@@ -69,11 +69,14 @@ fn a_url_may_have_any_password_and_is_never_shown_r34() {
         "heartbeat_url = 'hc-ping.com/Tr0ub4dor'",
         "heartbeat_url = 'curl https://hc-ping.com/Tr0ub4dor'",
         "heartbeat_url = 'https://hc-ping.com/Tr0ub4dor > /dev/null'",
-        "heartbeat_url = 'https://hc-ping.com/...'",
         "password = 'x$Tr0ub4dor'",
     ] {
         let error = parse(&format!("{line}\n{GOOD}")).unwrap_err().to_string();
         assert!(!error.contains("Tr0ub4dor"), "{error}");
+    }
+    for end in ["...", "…", "<uuid>", "${UUID}", "$UUID"] {
+        let config = parse(&format!("heartbeat_url = 'https://hc-ping.com/Tr0ub4dor/{end}'\n{GOOD}")).unwrap();
+        assert!(!config.heartbeat_url.unwrap().check().unwrap_err().contains("Tr0ub4dor"));
     }
 }
 
