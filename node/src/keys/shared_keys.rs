@@ -151,6 +151,7 @@ fn read(path: &Path) -> Result<SharedKeys, ExitError> {
     };
     json.ok().filter(|json: &Json| json.format == FORMAT).map(|json| SharedKeys(json.keys)).ok_or_else(|| {
         let what = "is damaged, or of a later version; move it away, then run `quorate key trust` for each shared key";
-        ExitError::new(Exit::Damaged, format!("{} {what}", path.display()))
+        // After `Exit::Damaged`, the advice would be to replace the node.
+        ExitError::new(Exit::Config, format!("{} {what}", path.display()))
     })
 }

@@ -49,6 +49,8 @@ const PLACES: usize = 3;
 
 /// The exit codes for damaged data, a foreign data directory, and a wrong password.
 const REFUSALS: [i32; 3] = [65, 66, 77];
+/// The exit code for a damaged `shared-keys.json`, which a person can repair.
+const REPAIRABLE: i32 = 64;
 
 /// One bit of one file.
 #[derive(Clone, Debug)]
@@ -195,7 +197,7 @@ impl Outcome {
         loop {
             if let Some(status) = cloned.process_mut().ended()? {
                 return match status.code() {
-                    Some(code) if REFUSALS.contains(&code) => Ok(Self::Refused(code)),
+                    Some(code) if REFUSALS.contains(&code) || code == REPAIRABLE => Ok(Self::Refused(code)),
                     _ => Err(ScenarioError::step(format!("it ended with {status}: {}", cloned.last_log_line()))),
                 };
             }
@@ -214,6 +216,9 @@ impl Outcome {
     fn checked(self, watermarks: &[HighWatermark], bit: &Bit, cloned: &ClonedNode) -> Result<String, ScenarioError> {
         let place = format!("bit {} of byte {} of {}", bit.bit, bit.byte, bit.file.display());
         match self {
+            Self::Refused(REPAIRABLE) if !bit.file.ends_with(node::keys::shared_keys::FILE) => {
+                Err(ScenarioError::step(format!("{place} was flipped, and the node ended with {REPAIRABLE}")))
+            }
             Self::Refused(code) => Ok(format!("refused with {code}")),
             Self::Up(now) if now == watermarks => Ok("made no difference".to_owned()),
             Self::Up(now) => Err(ScenarioError::step(format!(

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use node::admin::KeyReports;
-use node::config::{Config, KeystoreConfig};
+use node::config::Config;
 use node::exit::ExitError;
-use node::keys::{file, sealed};
+use node::keys::whole_key_files;
 use raft_store::disk;
 use status::words::and;
 use tezos::PublicKeyHash;
@@ -67,9 +67,7 @@ impl Delete {
 
 /// Returns the files with a whole key, also those of an interrupted import.
 pub(super) fn files(config: &Config, key: PublicKeyHash) -> Vec<PathBuf> {
-    let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let paths = dirs.flat_map(|dir| [file::path(dir, &key), sealed::path(dir, &key)]);
-    paths.flat_map(|path| [disk::staged(&path), path]).filter(|path| path.exists()).collect()
+    whole_key_files(&config.keystores).filter(|(other, _)| *other == key).map(|(_, path)| path).collect()
 }
 
 fn has_whole(reports: &KeyReports, key: PublicKeyHash) -> bool {

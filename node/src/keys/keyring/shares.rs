@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::keys::secret_files;
+use crate::keys::whole_key_files;
 use raft_store::replica::Replica;
 use raft_store::state_machine::run_blocking;
 use rules::state::Policy;
@@ -105,10 +105,7 @@ impl Keyring {
 
     /// Returns the keys that this node can sign with alone, and those in files that it has not opened.
     pub fn whole_keys(&self) -> impl Iterator<Item = PublicKeyHash> + use<> {
-        let files = run_blocking(|| Vec::from_iter(secret_files(&self.config)));
-        let whole = files
-            .into_iter()
-            .filter(|(_, path)| !path.file_name().unwrap_or_default().to_string_lossy().contains(".share"));
+        let whole = run_blocking(|| Vec::from_iter(whole_key_files(&self.config))).into_iter();
         let loaded = self.public_keys().into_iter().map(|key| key.hash()).filter(|key| self.find(key).is_ok());
         BTreeSet::from_iter(loaded.chain(whole.map(|(key, _)| key))).into_iter()
     }
