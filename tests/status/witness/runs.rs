@@ -223,6 +223,8 @@ async fn the_requests_of_a_day_have_less_than_20_mb() {
     bakery.enroll(&["--chain", &format!("{CHAIN}=900")]).await;
     let level_time = Duration::from_millis(120);
     let (mut levels, mut dice) = (interval(level_time), ChaCha8Rng::seed_from_u64(4));
+    // After a pause of a busy machine, the levels would come all at the same time.
+    levels.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let count = if env::var(RUNS).is_ok() { 400 } else { 100 };
     // The nodes first learn how fast the chain is.
     for (turns, count) in [(None, 30), (Some(1.0), count), (Some(0.5), count), (Some(0.0), count)] {
