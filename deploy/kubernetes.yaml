@@ -13,8 +13,8 @@ spec:
   selector: { matchLabels: { app: quorate } }
   # A new cluster needs all nodes at the same time.
   podManagementPolicy: Parallel
-  # In an update, a node gets the entries that it missed before the next one stops.
-  minReadySeconds: 10
+  # With `Parallel`, a rolling update stops a second pod while one is down. So you delete one pod at a time, as docs/by-hand.md says.
+  updateStrategy: { type: OnDelete }
   template:
     metadata: { labels: { app: quorate } }
     spec:
