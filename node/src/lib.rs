@@ -8,7 +8,7 @@ pub mod api;
 pub mod cluster;
 pub mod config;
 pub mod exit;
-mod facts;
+pub mod facts;
 pub mod http;
 pub mod http_client;
 pub mod input;

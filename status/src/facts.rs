@@ -65,9 +65,9 @@ pub struct Facts {
     /// The length of a minute, in milliseconds. Tests shorten it.
     #[serde(skip)]
     pub minute_ms: u64,
-    /// If `quorate setup` has made this cluster: the commands that update its load balancer.
+    /// If `quorate setup` has made this cluster: the command for the machine of its baker.
     #[serde(skip)]
-    pub update_balancer: Option<[String; 2]>,
+    pub connect: Option<String>,
     /// Whether systemd runs this node.
     #[serde(skip)]
     pub is_service: bool,
@@ -111,6 +111,12 @@ pub struct NodeReport {
     pub silence: Option<Silence>,
     /// Whether it can sign with each enabled key.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
+    /// The seconds since it has last passed `quorate drill`.
+    #[serde(default)]
+    pub drill_age_s: Option<u64>,
+    /// Whether its last drill has failed.
+    #[serde(default)]
+    pub drill_failed: bool,
     /// Whether it is shutting down.
     pub draining: bool,
     /// Its power supply. A node that runs an older version does not report it.
@@ -270,6 +276,12 @@ impl Facts {
             _ => "stands for several nodes, so use an id",
         };
         Err(format!("{text:?} {what}; see `quorate cluster status`"))
+    }
+
+    /// Returns whether a cluster has begun to add this node, which reaches too few of its nodes.
+    pub fn is_stuck_joining(&self) -> bool {
+        let is_new = self.own().is_some_and(|own| !own.votes && own.status == NodeStatus::Joining);
+        is_new && self.may_fail.is_none() && self.bootstrap_on.is_empty()
     }
 
     pub(crate) fn own(&self) -> Option<&NodeReport> {

@@ -22,7 +22,7 @@ pub use diagnose::{needed_keys, unknown_to, voting_command};
 pub use facts::{Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, Role, Silence, Stuck};
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Cost, Reason};
-pub use note::{Fault, Note, Speed, Unsigned, UnsignedRequest};
+pub use note::{Drill, Fault, Note, Speed, Unsigned, UnsignedRequest};
 pub use page::page;
 pub use phone::Phone;
 pub use problem::{Problem, numbered};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-use rules::names::NodeName;
+use rules::names::{Address, NodeName};
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKey, PublicKeyHash, SplitNumber};
 
@@ -23,6 +23,10 @@ pub struct Note {
     pub settings: BTreeMap<String, String>,
     /// Whether Prometheus reads its metrics.
     pub is_scraped: bool,
+    /// Where it takes requests, and its port for health checks.
+    pub ports: Option<(Address, u16)>,
+    /// The results of `quorate drill`.
+    pub drill: Drill,
     /// What its parts report.
     pub faults: Vec<Fault>,
     /// The requests of its clients that got no signature, the newest first.
@@ -43,6 +47,15 @@ pub struct Note {
     pub retired: Vec<PublicKeyHash>,
     /// Each shared key with a request key that its share signs for, although the key does not authorize it.
     pub extra_bakers: Vec<(PublicKeyHash, PublicKey)>,
+}
+
+/// The results of the drills of a node.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Drill {
+    /// When it has last passed one, in Unix time.
+    pub passed_at_s: Option<u64>,
+    /// Whether the last one has failed.
+    pub failed: bool,
 }
 
 /// What a part of a node reports.

@@ -1,5 +1,7 @@
 //! Puts times, addresses and lists into words.
 
+use rules::names::Address;
+
 /// Formats a duration in its largest unit.
 pub fn duration(seconds: u64) -> String {
     let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
@@ -28,4 +30,9 @@ pub fn capital(text: &str) -> String {
 pub(crate) fn count(number: impl Into<u64>, noun: &str) -> String {
     let number = number.into();
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Returns the firewall rule that lets the node with this address in, if the nodes all have its port.
+pub fn allow_peer(address: &Address) -> String {
+    format!("ufw allow proto tcp from {} to any port {}", address.bare_host(), address.port())
 }

@@ -1,5 +1,7 @@
 //! The first conversation with Quorate, and the mistakes in it, on real nodes.
 
+mod connect;
+mod drill;
 mod input;
 mod later;
 mod second_cluster;
@@ -7,6 +9,7 @@ mod shared_key;
 mod site;
 mod terminal;
 mod threats;
+mod way_back;
 
 use serde_json::json;
 use tezos::{Curve, SecretKey};
@@ -35,9 +38,8 @@ const SECRET: &str = "
 
 const REQUESTS: &str = "
     Your baker signs its requests, so that nobody else gets signatures.
-    On its machine, as its user, create a key for that:
-        octez-client gen keys quorate-requests --unencrypted
-        octez-client show address quorate-requests
+    On its machine, install Quorate, and create a key for that:
+        quorate connect --request-key
     Its public key (edpk...): «$CLIENT_KEY»
     Only $CLIENT_HASH may ask for signatures.";
 
@@ -61,12 +63,7 @@ const READY: &str = "
     All three machines are ready, and sign from level 8012371.
     1 of 3 nodes may fail now
     Now connect your baker. On its machine, as root:
-        apt-get install -y haproxy
-        curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
-        systemctl restart haproxy
-    and as the user of your baker, before you start it:
-        octez-client import secret key baker \\
-          http://127.0.0.1:6732/$BAKER --force";
+        quorate connect 10.0.0.1";
 
 const OTHER_SIGNER: &str = "
       Another signer uses this key now: its last signature is 0 seconds old.
@@ -92,7 +89,8 @@ fn three_commands_make_a_cluster() {
     let setup = waiting(&site);
     assert!(!site.signs(1, 8_012_370) && site.signs(1, 8_012_371));
     assert_eq!(site.unsigned_status(8_012_372), "401");
-    let line = setup.line();
+    // This is no answer to the question that comes later.
+    let (line, setup) = (setup.line(), setup.play("«no»"));
     join_both(&site, &line);
     setup.play(BOTH).play("«yes»").ends(0, READY);
 
@@ -114,7 +112,9 @@ fn only_the_question_with_the_mistake_comes_again() {
     let mistakes = "
         Address of your octez-node: «10.0.0.11»
           It does not answer at http://10.0.0.11:8732.
-          octez-node answers other machines only if you start it with --rpc-addr 0.0.0.0
+          If it runs there, keep its address, and add this one if it is private:
+            --rpc-addr 127.0.0.1:8732 --rpc-addr 10.0.0.11:8732
+          Its firewall must let your three machines in.
         Address of your octez-node: «http://10.0.0.10:8732/»
           Mainnet, level 8012341
         Address of your baker (tz...): «tz1KqTpEZ7yob7QbPE4Hy4Wo8fHG8LhKxZSx»
@@ -172,8 +172,8 @@ fn the_old_signer_runs_until_all_three_are_ready_r42() {
     let setup = site.run(1, "setup").play(&[GREETING, BAKER, SECRET, REQUESTS, OTHER_SIGNER, INVITE].concat());
     join_both(&site, &setup.line());
     let setup = setup.play(BOTH).play(
-        "«yes» n2 and n3 are ready. Now stop your baker, then the old signer for good:
-            systemctl disable --now octez-signer
+        "«yes» n2 and n3 are ready. Now stop your baker, then the old signer for good.
+        This shows how, on their machine: quorate connect --show
         Waiting until the chain shows no signature for a minute...",
     );
     assert!(!site.signs(1, 8_012_371));

@@ -174,6 +174,7 @@ async fn routes(world: &World, found: &mut Outputs) {
         (&ops, "/".to_owned()),
         (&ops, "/baking".to_owned()),
         (&ops, "/haproxy.cfg".to_owned()),
+        (&ops, "/nodes".to_owned()),
         (&ops, "/livez".to_owned()),
         (&ops, "/readyz".to_owned()),
         (&ops, "/readyz/leader".to_owned()),

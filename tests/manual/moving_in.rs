@@ -1,6 +1,7 @@
-//! Bakers move to Quorate with the commands of `docs/migrate.md`, `docs/new-keys.md` and `docs/by-hand.md`.
+//! Bakers move to Quorate with the commands of `docs/migrate.md`, `docs/new-keys.md` and `docs/funds.md`.
 
 mod bakery;
+mod connect;
 
 use serde_json::json;
 use tezos::{Curve, SecretKey, Signature};
@@ -29,7 +30,7 @@ fn local<'a>(name: &'a str, key: &'a SecretKey) -> (&'a str, &'a SecretKey, Stri
 
 /// Follows the page until the baker is stopped, after level 502.
 fn prepare(bakery: &Bakery, variables: &str) {
-    bakery.paste(&format!("{}YES=--yes {variables}", step("Set these variables")));
+    bakery.paste(&format!("{}YES=--yes NODE=127.0.0.2 {variables}", step("Set these variables")));
     assert_eq!(bakery.attest(1), "501 old");
     bakery.paste(step("**1. Import"));
     assert_eq!(bakery.attest(1), "502 old");
@@ -48,15 +49,29 @@ fn refuses_old_signer(bakery: &Bakery) {
 
 /// Follows the rest of the page. The baker loses the 10 levels that it announces.
 fn finish(bakery: &Bakery) {
-    bakery.start_haproxy();
     let said = bakery.paste(step("**3. Enroll"));
     assert!(!said.to_lowercase().contains("warning"), "{said}");
-    bakery.paste(step("**4. Give the baker"));
+    // A baker with other keys is not started.
+    if let Err(said) = bakery.try_paste(step("**4. Connect")) {
+        assert!(said.contains("1. Your baker octez-baker.service is off"), "{said}");
+        bakery.paste("grep payouts $WALLET/secret_keys && systemctl start octez-baker");
+    }
     assert!(bakery.attest(-10).starts_with("502 lost: 409"));
     assert_eq!(bakery.attest(11), "513 quorate");
     let said = bakery.paste(step("**5. Check"));
     assert!(said.contains("your baker gets signatures"), "{said}");
     bakery.paste("! pgrep -a octez-signer && ! find /etc/systemd /home -path '*.wants/octez-signer*' | grep .");
+}
+
+/// Follows the way back, after the baker was stopped.
+fn move_back(bakery: &Bakery) {
+    bakery.paste("mkdir -p $OLD; touch -d yesterday $OLD/attestation_high_watermarks");
+    bakery.try_paste(step("**5. Start")).unwrap_err();
+    bakery.paste("rm $OLD/attestation_high_watermarks; ! systemctl is-active $SIGNER $BAKER");
+    for words in ["**2. Disable", "**3. Export", "**5. Start"] {
+        bakery.paste(step(words));
+    }
+    assert!(bakery.attest(1).ends_with(" old"));
 }
 
 /// The packages of Tzinit: a system service with HTTP, on the port that the load balancer takes.
@@ -70,7 +85,7 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
     bakery.wallet("var/tzsigner/.tezos-signer", &[local("baker", &one), local("dal", &two)]);
     let remote = |hash| format!("http://127.0.0.1:6732/{hash}");
     bakery.wallet(WALLET, &[("baker", &one, remote(&first)), ("dal", &two, remote(&second))]);
-    bakery.start(&format!("{first} {second}")).await;
+    bakery.start("packages", &format!("{first} {second}")).await;
     bakery.paste("systemctl enable --now octez-signer");
     prepare(&bakery, &format!("KEY={first} ROLE=consensus COMPANION={second} COMPANION_ALIAS=dal"));
     bakery.refuses(
@@ -81,13 +96,9 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
     bakery.paste(step("For a system service"));
     finish(&bakery);
 
-    bakery.paste(step("## Move back"));
-    bakery.paste("systemctl stop haproxy");
+    bakery.paste(step("**1. Stop the baker and"));
     bakery.refuses(step("**3. Export"), "still enabled");
-    bakery.paste("! systemctl is-active octez-signer octez-baker");
-    bakery.paste(step("**2. Disable"));
-    bakery.paste(step("**3. Export"));
-    assert_eq!(bakery.attest(1), "514 old");
+    move_back(&bakery);
     bakery.refuses("quorate key enable $KEY --yes", "still answers with");
     let exported = bakery.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
     assert_eq!(exported.matches("\"level\":513").count(), 2, "{exported}");
@@ -105,7 +116,7 @@ async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
     let authorized = json!([{ "name": "auth", "value": auth.public_key() }]);
     bakery.write("home/alice/.tezos-signer/authorized_keys", &authorized.to_string());
     bakery.wallet(WALLET, &[local("auth", &auth), ("baker", &baker, format!("tcp://localhost:7732/{hash}"))]);
-    bakery.start(&hash).await;
+    bakery.start("packages", &hash).await;
     bakery.paste(
         "systemctl start user@$(id -u alice) &&
         runuser -u alice -- env XDG_RUNTIME_DIR=/run/user/$(id -u alice) systemctl --user enable --now octez-signer",
@@ -116,32 +127,65 @@ async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
     refuses_old_signer(&bakery);
     bakery.paste(step("For a user service"));
     finish(&bakery);
-    let stranger = "octez-client import secret key a $QUORATE_URL/$KEY && octez-client sign message test for a";
+    let stranger =
+        "octez-client import secret key a http://127.0.0.1:6732/$KEY && octez-client sign message test for a";
     bakery.refuses(stranger, "no authorized key");
 }
 
 #[tokio::test]
-async fn a_baker_with_local_keys_moves_in_and_votes_r42() {
+async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
     let Some(mut bakery) = Bakery::new() else {
         return;
     };
-    let [(baker, hash), (payouts, _)] = [Curve::Secp256k1; 2].map(key);
+    let [(baker, hash), (payouts, other)] = [Curve::Ed25519, Curve::Secp256k1].map(key);
+    bakery.service("etc/systemd/system", "octez-signer launch http signer", "User=tzsigner");
     bakery.wallet(WALLET, &[local("payouts", &payouts), local("baker", &baker)]);
-    bakery.start(&hash).await;
+    bakery.start("packages", &hash).await;
     prepare(&bakery, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
     finish(&bakery);
-    let source = hex::encode(baker.public_key().hash().to_bytes());
-    let ballot = format!("03{}06{source}{}", "00".repeat(32), "00".repeat(37));
-    let vote = format!("curl -s --fail-with-body --json '\"{ballot}\"' $QUORATE_URL/keys/$KEY");
-    bakery.refuses(&vote, "quorate key edit");
-    bakery.paste(step("**6. Allow voting"));
-    bakery.paste(&vote);
+    let page = include_str!("../../docs/funds.md");
+    bakery.paste(&format!("{}KEY={hash} PAYOUTS={other} YES=--yes", shell_blocks(page)[0]));
+    for (allow, then) in [("## Vote and stake", "Then, on"), ("## Pay rewards", "Then fill")] {
+        bakery.refuses(block_after(page, then), "quorate key edit");
+        bakery.paste(block_after(page, allow));
+        assert!(bakery.paste(block_after(page, then)).lines().all(|signer| signer == "quorate"));
+    }
 
-    // The last step of the installation has the same effect.
-    bakery.paste("sed -i 's#http://#ledger://#' $WALLET/secret_keys; systemctl restart octez-baker");
-    assert_eq!(bakery.attest(1), "514 old");
-    bakery.paste(block_after(include_str!("../../docs/by-hand.md"), "**8. "));
-    assert_eq!(bakery.attest(1), "515 quorate");
+    // octez-signer has never had this key.
+    bakery.paste(&format!("{}YES=--yes KEY={hash}", step("Set these variables")));
+    bakery.paste(step("**1. Stop the baker and"));
+    let secret = "grep -o 'unencrypted:edsk[^\"]*' $WALLET/before-quorate-1/secret_keys";
+    bakery.paste(&format!("{secret} | {{\n{}}}", step("**4. If octez-signer lacks")));
+    move_back(&bakery);
+}
+
+/// Follows `docs/new-keys.md`. Until the new keys are active, `signer` signs.
+fn rotate(bakery: &Bakery, new: &[(&str, SecretKey)], variables: &str, signer: &str) {
+    for block in shell_blocks(include_str!("../../docs/new-keys.md")) {
+        if signer == "quorate" || !block.contains("key edit") {
+            bakery.paste(&block.replace("YES= ", &format!("YES=--yes NODE=127.0.0.2 {variables} ")));
+        }
+        assert!(bakery.attest(1).ends_with(signer), "{block}");
+    }
+    for (role, key) in new {
+        let pending = bakery.paste(&format!("cat /chain/pending-{role}"));
+        let (hash, proof) = pending.split_once(' ').unwrap();
+        assert_eq!(hash, key.public_key().hash().to_string());
+        Signature::parse(Curve::Bls12_381, proof).unwrap();
+        assert_eq!(proof, bakery.paste(&format!("quorate key prove-possession {hash}")));
+    }
+    let stranger =
+        "octez-client import secret key a http://127.0.0.1:6732/$CONSENSUS && octez-client sign message test for a";
+    bakery.refuses(stranger, "no authorized key");
+    bakery.paste("echo $CONSENSUS $COMPANION >/chain/keys");
+    assert!(bakery.attest(900).ends_with(" quorate"));
+}
+
+/// Returns the keys that `octez-client gen keys` will make.
+fn prepare_keys(bakery: &Bakery) -> [(&'static str, SecretKey); 2] {
+    let new = ["consensus", "companion"].map(|role| (role, key(Curve::Bls12_381).0));
+    bakery.wallet("prepared", &new.each_ref().map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string())));
+    new
 }
 
 #[tokio::test]
@@ -149,29 +193,22 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
     let Some(mut bakery) = Bakery::new() else {
         return;
     };
-    let [(baker, hash), (requests, _)] = [Curve::Ed25519; 2].map(key);
-    let ledger = "ledger://a-b-c-d/ed25519/0h/0h".to_owned();
-    bakery.wallet(WALLET, &[("baker", &baker, ledger), local("quorate-requests", &requests)]);
-    let new = ["consensus", "companion"].map(|role| (role, key(Curve::Bls12_381).0));
-    let prepared = new.each_ref().map(|(role, key)| (*role, key, key.encrypt(b"").unwrap().to_string()));
-    bakery.wallet("prepared", &prepared);
-    bakery.start(&hash).await;
-    bakery.start_haproxy();
+    let ((baker, hash), new) = (key(Curve::Ed25519), prepare_keys(&bakery));
+    bakery.wallet(WALLET, &[("baker", &baker, "ledger://a-b-c-d/ed25519/0h/0h".to_owned())]);
+    bakery.start("packages", &hash).await;
     bakery.refuses("quorate key import --file ~tezos/.tezos-client/secret_keys --name baker", "new-keys.md");
-    for block in shell_blocks(include_str!("../../docs/new-keys.md")) {
-        let block = block.replace("=edpk...", &format!("={}", requests.public_key()));
-        bakery.paste(&block.replace("YES= ", "YES=--yes "));
-        assert!(bakery.attest(1).ends_with(" old"), "{block}");
-    }
-    for (role, key) in &new {
-        let pending = bakery.paste(&format!("cat /chain/pending-{role}"));
-        let (hash, proof) = pending.split_once(' ').unwrap();
-        assert_eq!(hash, key.public_key().hash().to_string());
-        Signature::parse(Curve::Bls12_381, proof).unwrap();
-        assert_eq!(proof, bakery.paste(&format!("quorate key prove-possession {hash}")));
-    }
-    let stranger = "octez-client import secret key a $QUORATE_URL/$CONSENSUS && octez-client sign message test for a";
-    bakery.refuses(stranger, "no authorized key");
-    bakery.paste("echo $CONSENSUS $COMPANION >/chain/keys");
-    assert!(bakery.attest(900).ends_with(" quorate"));
+    rotate(&bakery, &new, "REQUEST_KEY=$(quorate connect --request-key --yes)", "old");
+}
+
+#[tokio::test]
+async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let ((baker, hash), new) = (key(Curve::P256), prepare_keys(&bakery));
+    bakery.wallet(WALLET, &[local("baker", &baker)]);
+    bakery.start("packages", &hash).await;
+    connect::enroll(&bakery, &hash, "$WALLET");
+    bakery.paste("quorate connect 127.0.0.2 --yes");
+    rotate(&bakery, &new, &format!("REQUEST_KEY=$(quorate connect --request-key) MANAGER={hash}"), "quorate");
 }

@@ -2,7 +2,10 @@
 # Installs Quorate with the commands of install.md or by-hand.md in the package, on three new Debian machines and one for the baker. The machines are containers
 # with their own systemd and network. Then upgrades them to a newer package, if there is one, as docs/operations.md says. Needs root.
 #
-#   tests/scripts/test-install.sh setup|by-hand PACKAGE.deb [NEWER.deb]
+#   tests/scripts/test-install.sh packages|manager|tezbake|firewalls PACKAGE.deb    install.md, with one way to run octez
+#   tests/scripts/test-install.sh by-hand PACKAGE.deb [NEWER.deb]
+#
+# `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 way=$1
@@ -19,7 +22,6 @@ name() { echo "q$$-$1"; }
 declare -A pid
 
 clean_up() {
-	kill "${head:-}" "${clock:-}" 2>/dev/null || true
 	for machine in "${machines[@]}"; do
 		kill -KILL "${pid[$machine]:-}" 2>/dev/null || true
 	done
@@ -34,10 +36,10 @@ trap clean_up EXIT
 
 # A new Debian system, from a copy that this function creates once.
 new_debian() { # new_debian SUITE DIRECTORY
-	local copy=$CACHE/debian-$1
+	local copy=$CACHE/debian-$1-with-ufw
 	if [ ! -e "$copy" ]; then
 		echo "downloading Debian $1"
-		debootstrap --variant=minbase --include=adduser,curl,dbus,haproxy,iproute2,libstdc++6,systemd,systemd-sysv \
+		debootstrap --variant=minbase --include=adduser,curl,dbus,haproxy,iproute2,libstdc++6,openssl,python3,systemd,systemd-sysv,ufw \
 			"$1" "$copy.new" http://deb.debian.org/debian >"$dir/debootstrap.log" || { tail "$dir/debootstrap.log"; return 1; }
 		chroot "$copy.new" systemctl disable haproxy >/dev/null 2>&1
 		mv "$copy.new" "$copy"
@@ -79,7 +81,7 @@ boot() { # boot MACHINE
 on() { # on MACHINE COMMANDS
 	nsenter --target "${pid[$1]}" --mount --uts --ipc --net --pid --cgroup -- \
 		env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root HOST="${host[$1]}" MEMBERS="${members:-}" KEY="${key:-}" \
-		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 YES=--yes bash -euc "cd /root; $2"
+		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 NODE=10.0.0.1 YES=--yes bash -euc "cd /root; $2"
 }
 
 # The commands that follow the step N in the page. Fails if the page has no such step.
@@ -99,25 +101,21 @@ for machine in "${machines[@]}"; do
 	new_debian $suite "$dir/$machine"
 	connect "$machine" "${host[$machine]}"
 	cp "$package" deploy/haproxy.cfg "$dir/$machine/root/"
+	cp -r tests/octez "$dir/$machine/opt/stand-ins"
+	chmod -R go+rX "$dir/$machine/opt/stand-ins"
 	echo debian >"$dir/$machine/etc/hostname"
 	boot "$machine"
 done
 echo "four machines run after $(($(date +%s) - started)) s; n3 has Debian 13, the others 12"
 started=$(date +%s)
 
-# A stand-in for the octez-node: the head of Mainnet.
-mkdir -p "$dir/chain/chains/main/blocks/head"
-while printf '{"chain_id":"NetXdQprcVkpaWU","level":1000,"timestamp":"%s"}' "$(date -u +%Y-%m-%dT%H:%M:%SZ)" >"$dir/header"; do
-	mv "$dir/header" "$dir/chain/chains/main/blocks/head/header"
-	sleep 5
-done &
-clock=$!
-printf '{"bootstrapped":true,"sync_state":"synced"}' >"$dir/chain/chains/main/is_bootstrapped"
 key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx
-printf '{"active":{"pkh":"%s"}}' $key | install -D /dev/stdin "$dir/chain/chains/main/blocks/head/context/delegates/$key/consensus_key"
-for level in $(seq 991 1000); do echo '[]' | install -D /dev/stdin "$dir/chain/chains/main/blocks/$level/operations/0"; done
-ip netns exec "$(name baker)" python3 -m http.server --directory "$dir/chain" 8732 >/dev/null 2>&1 &
-head=$!
+echo 'unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh' >"$dir/secret"
+octez=${way/firewalls/packages}
+on baker "/opt/stand-ins/install.sh ${octez/by-hand/packages} $key --rpc-addr 10.0.0.10:8732; echo 1000 >/chain/level"
+client() { on baker ". /chain/way; runuser -u \$BAKER_USER -- \$CLIENT --base-dir \$WALLET $*"; }
+on baker '. /chain/way; install -d -m 700 -o $BAKER_USER $WALLET'
+client import secret key baker "$(cat "$dir/secret")"
 
 follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/out
 	local number=$1 input=/dev/null
@@ -129,18 +127,25 @@ follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/o
 	done
 }
 
-echo 'unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh' >"$dir/secret"
 members=
-# The second account of octez's sandbox signs the requests.
-request_key=edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9
-request_secret=edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo
 
 by_hand() {
+	# The second account of octez's sandbox signs the requests.
+	request_key=edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9
+	request_secret=unencrypted:edsk39qAm1fiMjgmPkw1EgQYkMzkJezLNewd7PLNHTkr6w9XA2zdfo
+	client import secret key requests $request_secret
+	follow 1 baker
 	for number in 1 2 3 4 5; do follow "$number" n1 n2 n3; done
-	follow 6 baker
-	follow 7 n1
-	# Version 0.1.0 needed a moment for that.
-	tail -n 1 "$dir/out" | grep '^1 of 3 nodes may fail now$' || [ -n "$newer" ]
+	# Up to 0.6.0, the load balancer came first.
+	for number in 6 7; do
+		if step $number | grep -q 'key enroll'; then
+			follow $number n1
+			# Version 0.1.0 needed a moment for that.
+			tail -n 1 "$dir/out" | grep '^1 of 3 nodes may fail now$' || [ -n "$newer" ]
+		else
+			follow $number baker
+		fi
+	done
 }
 
 shown() { # shown PATTERN: waits until the terminal of n1 shows this, and prints it
@@ -162,55 +167,89 @@ person() {
 	answer 'your baker \(' "$key"
 	answer 'Its ping URL' later
 	answer 'nothing is shown' "$(cat "$dir/secret")"
-	answer 'Its public key' $request_key
+	answer 'Its public key' "$(on baker "$(shown 'quorate connect --request-key') --yes" </dev/null)"
 	answer 'after a reboot' yes
 	for machine in n2 n3; do on $machine "$(shown 'quorate join .*')" >&2 </dev/null; done
 	answer 'machines yours' yes
 	echo "$(shown '^1 of 3 nodes may fail now$'), $(($(date +%s%3N) - asked)) ms after the first question" >&2
 }
 
+in_terminal() { # in_terminal MACHINE COMMAND: answers its question with yes
+	(sleep 1 && echo yes) | on "$1" "script -qefc '$2' /dev/null"
+}
+
+# The rules that install.md gives. `connect` must find the missing ones.
+firewalls() {
+	local machine
+	for machine in "${machines[@]}"; do on "$machine" 'sed -i s/IPV6=yes/IPV6=no/ /etc/default/ufw; ufw logging off; ufw --force enable' >/dev/null; done
+	for machine in n1 n2 n3; do on $machine "$(grep '^for .* port 7101' "$page")" >/dev/null; done
+	on baker "$(grep '^for .* port 8732' "$page")" >/dev/null
+	on baker "printf 'frontend mine\n bind 127.0.0.1:6732\n http-request return status 200\n' >>/etc/haproxy/haproxy.cfg
+		systemctl enable --quiet --now haproxy; sha256sum /etc/haproxy/haproxy.cfg >sum"
+	url=http://127.0.0.1:6733
+}
+
 with_setup() {
 	follow 1 n1 n2 n3 baker
 	on n1 '! runuser -u nobody quorate setup' 2>&1 | grep -x 'quorate: this needs root. Run: sudo quorate setup'
+	[ "$way" != firewalls ] || firewalls
+	[ "$way" != tezbake ] || on baker "cp -a /bake-buddy/node/data/.tezos-client /bake-buddy/signer/data/.tezos-signer
+		systemctl enable --quiet --now bb-default-signer-xtz-signer
+		sed -i 's/unencrypted:edsk[^\"]*/remote:$key/' /bake-buddy/node/data/.tezos-client/secret_keys"
 	touch "$dir/terminal"
 	person | on n1 "script -qefc '$(step 2)' /dev/null" >"$dir/terminal"
 	cat "$dir/terminal"
 	if grep -q edsk "$dir/terminal"; then return 1; fi
-	on baker "$(shown '^    (apt-get|curl|systemctl) .*')" >"$dir/out" 2>&1 || { cat "$dir/out"; return 1; }
+	# The chain grows as that of Mainnet does, from the first level of the key on.
+	on baker 'echo 1030 >/chain/level; echo 6 >/chain/seconds; systemctl restart octez-node'
+	local line machine
+	line=$(shown 'quorate connect 10.*')
+	# A tired person opens the ports of one node, then those of the others.
+	[ "$way" != firewalls ] || for some in n1 'n2 n3'; do
+		if in_terminal baker "$line" | tee "$dir/out"; then return 1; fi
+		[ "$(grep -c 'ufw allow' "$dir/out")" = 1 ]
+		for machine in $some; do on "$machine" "$(grep -o 'ufw allow.*7201' "$dir/out")"; done
+	done
+	in_terminal baker "$line"
+	request_secret=$(client show address quorate-requests -S | sed -n 's/^Secret Key: //p')
+	for machine in n1 n2 n3; do in_terminal $machine "$(step 5)"; done
+	on baker 'quorate check; [ ! -e sum ] || { sha256sum --check sum && curl -fsS 127.0.0.1:6732; }'
+	on baker '. /chain/way; systemctl stop $BAKER; rm /chain/seconds'
+	awk '$2 == "quorate" { signed++ } NR == 1 { first = $1 } END { lost = $1 - first + 1 - signed; print lost, "of", $1 - first + 1, "levels were lost"; exit lost > 0 }' \
+		"$dir/baker/chain/baked"
 }
 
-if [ "$way" = setup ]; then with_setup; else by_hand; fi
+if [ "$way" = by-hand ]; then by_hand; else with_setup; fi
 echo "installed after $(($(date +%s) - started)) s"
 
 sign() { # sign LEVEL: asks for an attestation through the load balancer
 	local message signature
 	message=137a06a770$(printf 'b5%.0s' $(seq 32))150000$(printf %08x "$1")00000000$(printf '5a%.0s' $(seq 32))
-	signature=$(cd tests/manual/moving_in && python3 -Bc 'import octez, sys; print(octez.sign_request(sys.argv[1], sys.argv[2], bytes.fromhex(sys.argv[3])))' \
+	signature=$(cd tests/octez && python3 -Bc 'import keys, sys; print(keys.sign_request(sys.argv[1], sys.argv[2], bytes.fromhex(sys.argv[3])))' \
 		"${signer:-$request_secret}" $key "$message")
 	on baker "curl -fsS -H content-type:application/json -d '\"$message\"' ${url:-http://127.0.0.1:6732}/keys/$key?authentication=$signature" |
 		grep -q '"signature":"edsig'
 }
-for _ in $(seq 50); do sign 1031 2>/dev/null && break || sleep 0.1; done
-sign 1032
+for _ in $(seq 50); do sign 1081 2>/dev/null && break || sleep 0.1; done
+sign 1082
 echo "the baker gets signatures"
 if [ -z "$newer" ]; then
-	if signer=$(cat "$dir/secret") sign 1033 2>/dev/null; then exit 1; fi
+	if signer=$(cat "$dir/secret") sign 1083 2>/dev/null; then exit 1; fi
 	echo "nobody else does"
 fi
 
-if [ "$way" = setup ]; then
-	on baker 'quorate check'
+if [ "$way" = packages ]; then
 	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1; quorate check --all"
 	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check' |
 		grep -x ' *quorate invite'
 	on n3 "$(on n1 'quorate invite n3 --yes')"
 	echo "the same line has replaced a damaged node"
 fi
-kill $head $clock
+on baker 'systemctl stop octez-node'
 
 # Signs one level after the other through the load balancer, until the upgrade is complete. Then signs once with each node.
 bake() {
-	local level=1033 node
+	local level=1083 node
 	while [ -e "$dir/baking" ]; do
 		sign $level || echo "level $level got no signature" >>"$dir/missed"
 		level=$((level + 1))
@@ -249,13 +288,16 @@ if [ -n "$newer" ]; then
 	echo "every request was signed during the upgrade, and every node signs after it"
 fi
 
-level=1033
-[ -z "$newer" ] || level=1933 # above those of the upgrade
+level=1083
+[ -z "$newer" ] || level=1983 # above those of the upgrade
 kill -KILL "${pid[n1]}"
 sign $level
 echo "the baker gets signatures after a machine has failed"
 
 on n2 'systemctl restart quorate'
 sign $((level + 1))
-on n3 'apt-get purge -y quorate >/dev/null 2>&1 && test -e /var/lib/quorate/identity'
+on n3 'apt-get purge -y quorate 2>&1 && test -e /var/lib/quorate/identity' | grep "SECRET KEY was kept: .*$key"
 echo "a purge of the package keeps the high watermarks"
+on n3 "apt-get install -y ./$(basename "${newer:+newer.deb}" | grep . || basename "$package") >/dev/null 2>&1"
+in_terminal n3 'quorate erase --yes'
+on n3 '[ -z "$(ls -A /var/lib/quorate)" ]'

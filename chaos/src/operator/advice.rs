@@ -45,7 +45,7 @@ fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
     let begins = |words: &[&str]| words.iter().any(|it| rest.get(1..).is_some_and(|rest| rest.starts_with(it)));
     Some(match () {
         () if begins(&["quorate node"]) => Advice::Start,
-        () if begins(&["haproxy.cfg"]) => Advice::UpdateBalancer,
+        () if begins(&["haproxy.cfg", "quorate connect 10."]) => Advice::UpdateBalancer,
         () if begins(&["quorate key send", "quorate key split"]) => Advice::SendKey,
         () if begins(&["quorate key enable"]) => Advice::Enable,
         () if begins(&["quorate key add", "quorate key enroll"]) => Advice::AddKey,

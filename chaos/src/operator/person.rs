@@ -202,7 +202,8 @@ impl<'a> Person<'a> {
 
     /// Runs the line that `member` has printed on the guests. Then updates HAProxy, as these commands say.
     pub(super) fn join(&mut self, member: &Machine, said: &Said, guests: &[&Machine], options: &str) -> io::Result<()> {
-        let mut is_changed = said.is_ok && said.text.contains("haproxy.cfg");
+        let mut is_changed =
+            said.is_ok && ["haproxy.cfg", "quorate connect 10."].iter().any(|it| said.text.contains(it));
         if let Some(line) = join_line(&said.text) {
             let members = || view::places(list(&member.status(), "/nodes"));
             let (before, mut has_joined) = (members(), false);

@@ -99,6 +99,7 @@ pub(super) struct PolicyArgs {
     #[arg(long = "kind", value_delimiter = ',', value_name = "KIND")]
     pub(super) kinds: Option<Vec<Kind>>,
     /// Operations that the key may sign, such as transaction,stake, or `none`. Replaces the earlier list
+    #[arg(long_help = operations_help())]
     #[arg(long = "operation", value_delimiter = ',', value_name = "NAME", value_parser = item::<OperationName>)]
     pub(super) operations: Vec<Option<OperationName>>,
     /// Ballots that the key may cast (yay,nay,pass), or `none`. Replaces the earlier list
@@ -161,6 +162,11 @@ pub(super) fn item<T: FromStr<Err: Display>>(text: &str) -> Result<Option<T>, St
         none if none.eq_ignore_ascii_case("none") => Ok(None),
         other => copied(other).map(Some),
     }
+}
+
+fn operations_help() -> String {
+    let all = status::words::and(OperationName::ALL.iter().map(|it| it.name()));
+    format!("Operations that the key may sign, with commas, or `none`. Replaces the earlier list. There are {all}")
 }
 
 /// Parses a value, also with what people copy around a key or its hash: a label, a URL or punctuation.

@@ -1,9 +1,10 @@
 //! `quorate check`: looks at everything that a baker depends on, and prints the problems, the most expensive first.
 
-mod baker;
+pub(super) mod baker;
 mod cluster;
-mod findings;
+pub(super) mod findings;
 mod machine;
+pub(super) mod wallets;
 
 use std::path::Path;
 
@@ -11,12 +12,13 @@ use node::exit::ExitError;
 
 use self::findings::Findings;
 use super::CONFIG;
+use crate::local::balancer::{Balancer, USUAL};
 use crate::local::machine::Machine;
 use crate::local::runtime;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Check {
-    /// On the machine of your baker: the address of its signer. Default without a node: `http://127.0.0.1:6732`
+    /// On the machine of your baker: the address of its signer. Default: that of `quorate connect`
     #[arg(value_name = "URL")]
     url: Option<String>,
     /// Also list what is fine
@@ -27,16 +29,26 @@ pub(super) struct Check {
 impl Check {
     pub(super) fn run(&self, file: &Path) -> Result<(), ExitError> {
         let mut findings = Findings::default();
-        let has_no_node = file == Path::new(CONFIG) && file.try_exists().is_ok_and(|exists| !exists);
-        match self.url.as_deref().or_else(|| has_no_node.then_some("http://127.0.0.1:6732")) {
-            Some(url) => runtime()?.block_on(baker::look(&mut findings, url))?,
-            None => Machine::with(file, async |machine| {
+        let balancer = Balancer::read(&Machine { file: file.to_owned() }).ok().flatten();
+        let has_no_node =
+            (file == Path::new(CONFIG) || balancer.is_some()) && file.try_exists().is_ok_and(|exists| !exists);
+        if self.url.is_none() && !has_no_node {
+            Machine::with(file, async |machine| {
                 if let Some(status) = machine::look(&mut findings, machine).await {
                     cluster::look(&mut findings, machine, &status).await?;
                 }
                 Ok(())
-            })?,
+            })?;
         }
+        runtime()?.block_on(async {
+            match (&self.url, balancer) {
+                (Some(url), _) => baker::look_at(&mut findings, url).await?,
+                (None, Some(it)) => baker::look(&mut findings, &it, it.roster().await.as_ref()).await,
+                (None, None) if has_no_node => baker::look_at(&mut findings, &USUAL.to_string()).await?,
+                (None, None) => {}
+            }
+            Ok::<_, ExitError>(())
+        })?;
         findings.print(self.all)
     }
 }

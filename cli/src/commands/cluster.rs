@@ -62,8 +62,11 @@ pub(super) enum Command {
     /// Stop looking for a node of the lost cluster, because its disk is destroyed or erased
     Forget {
         /// Its last address
-        #[arg(value_name = "HOST:PORT", value_parser = address)]
-        address: Address,
+        #[arg(value_name = "HOST:PORT", value_parser = address, required_unless_present = "all")]
+        address: Option<Address>,
+        /// Forget all that are missing
+        #[arg(long, conflicts_with = "address")]
+        all: bool,
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
@@ -90,7 +93,7 @@ impl Command {
             Self::Add { members } => change::run(file, members, &[], true),
             Self::Remove { nodes, yes } => change::run(file, Vec::new(), &nodes, yes),
             Self::Recover(args) => args.run(file),
-            Self::Forget { address, yes } => forget::run(file, &address, yes),
+            Self::Forget { address, yes, all: _ } => forget::run(file, address.as_ref(), yes),
             Self::Address { node, address } => set_address(file, &node, address),
         }
     }

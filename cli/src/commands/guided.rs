@@ -1,4 +1,4 @@
-//! The commands that ask questions: `setup`, `invite`, `join`, `key add` and `key send`.
+//! The commands that ask questions: `setup`, `invite`, `join`, `erase`, `key add` and `key send`.
 //!
 //! They run the other commands of this program for each step, so all their checks apply. They store no progress: each
 //! run looks at what is there, and continues with what is missing.
@@ -6,6 +6,7 @@
 mod alerts;
 mod baker;
 mod changes;
+pub(super) mod erase;
 pub(super) mod invite;
 pub(super) mod join;
 pub(super) mod keys;

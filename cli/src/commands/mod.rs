@@ -6,6 +6,8 @@
 mod args;
 mod check;
 mod cluster;
+mod connect;
+mod drill;
 mod guided;
 mod init;
 mod key;
@@ -30,14 +32,14 @@ use node::keys::shared_keys::SharedKeys;
 use node::run::audit::AuditFile;
 use node::{input, keys, run};
 
-use self::guided::{invite, join, setup};
+use self::guided::{erase, invite, join, setup};
 use crate::dev;
 use crate::local::machine::{EXIT_CODE, Machine};
 use crate::local::{output, user};
 
 /// Remote signer for Tezos bakers that runs on three nodes
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, propagate_version = true, disable_help_subcommand = true)]
+#[command(name = "quorate", version, propagate_version = true, after_long_help = include_str!("help.txt"))]
 pub struct Cli {
     /// Configuration file of the node
     #[arg(
@@ -59,11 +61,17 @@ enum Command {
     Setup(Box<setup::Setup>),
     /// Set up another machine, with the line that `setup` or `invite` has printed
     Join(join::Join),
+    /// Connect the baker of this machine to the cluster, or update its load balancer
+    Connect(connect::Connect),
+    /// Take this node out for three levels, and show whether your baker gets all signatures
+    Drill(drill::Drill),
     /// Print the line for a machine that replaces a node, and add that machine
     Invite(invite::Invite),
     /// Look for problems, and say what to type
     #[command(alias = "doctor")]
     Check(check::Check),
+    /// Delete a node that was removed or signs with no key, and its secret keys
+    Erase(erase::Erase),
     /// Run a three-node test cluster on this machine and show what it does
     Dev(dev::DevArgs),
     /// Create this node's data directory and key, and print its address and fingerprint
@@ -122,11 +130,22 @@ pub fn main() -> ExitCode {
         return ExitCode::from(Exit::Config.code());
     }
     // Their errors are paragraphs, with commands to copy.
-    let is_guided = matches!(cli.command, Command::Setup(_) | Command::Join(_) | Command::Invite(_));
+    let is_guided = matches!(
+        cli.command,
+        Command::Setup(_)
+            | Command::Join(_)
+            | Command::Invite(_)
+            | Command::Connect(_)
+            | Command::Drill(_)
+            | Command::Erase(_)
+    );
     let done = match cli.command {
         Command::Setup(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Join(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Invite(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Connect(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Drill(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Erase(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Check(args) => args.run(&cli.config),
         // The exit code is 1, whatever failed on a node.
         Command::Dev(args) => dev::run(&args).map_err(ExitError::failed),
@@ -186,6 +205,12 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
     config.check_disks()?;
     // The node must be able to open these files. Any user may check the rest.
     user::become_owner(&config).ok();
+    match Config::load(file) {
+        Err(error) if file.ends_with("node.toml") => return Err(error),
+        // A tool may check a draft before it gives that its place and its mode.
+        Err(error) => output::note(&format!("warning: {error}")),
+        Ok(_) => {}
+    }
     if let Some(tls) = &config.signer.tls {
         let (_, ending) = Certificate::open(tls)?.ending();
         ending.iter().for_each(|fault| output::note(&fault.to_string()));

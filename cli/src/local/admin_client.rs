@@ -20,6 +20,7 @@ use node::admin::WatermarkExport;
 use node::admin::{AddressRequest, BootstrapResponse, ErrorBody, KeyReports, ReloadResponse};
 use node::cluster::{MemberSpec, NodeShares, OutstandingGrants};
 use node::exit::ExitError;
+use node::facts::Roster;
 use node::http_client;
 use node::peers::invitation::Invitation;
 use status::Status;
@@ -69,6 +70,16 @@ impl AdminClient {
     /// Returns the status of the node, and of all nodes as seen from it.
     pub async fn status(&self) -> Result<Status, ExitError> {
         self.send(self.http.get(url("/status"))).await
+    }
+
+    /// Returns the nodes and the enabled keys.
+    pub async fn roster(&self) -> Result<Roster, ExitError> {
+        self.send(self.http.get(url("/nodes"))).await
+    }
+
+    /// Notes the result of a drill.
+    pub async fn note_drill(&self, failed: bool) -> Result<(), ExitError> {
+        self.post("/drill", &failed).await
     }
 
     /// Returns every key that is enrolled or loaded.

@@ -15,7 +15,7 @@ use raft_store::data_dir::DataDir;
 use raft_store::disk;
 use rules::member::Member;
 use rustix::net::sockopt::socket_peercred;
-use rustix::process::{Signal, geteuid, kill_process};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 use status::Status;
 use tokio::time::{Instant, sleep};
 
@@ -166,18 +166,22 @@ impl Machine {
         Ok(())
     }
 
+    /// Returns the process of the node, if it runs.
+    pub(crate) fn pid(&self) -> Result<Option<Pid>, ExitError> {
+        let path = self.config()?.admin_socket();
+        user::check_links(&path)?;
+        Ok(UnixStream::connect(path).ok().and_then(|socket| socket_peercred(socket).ok()).map(|node| node.pid))
+    }
+
     pub(crate) async fn stop(&self) -> Result<(), ExitError> {
         if self.is_service() {
             systemctl("stop quorate")?;
         }
-        let path = self.config()?.admin_socket();
-        user::check_links(&path)?;
-        let socket = UnixStream::connect(path).ok();
-        if let Some(node) = socket.and_then(|socket| socket_peercred(socket).ok()) {
-            kill_process(node.pid, Signal::TERM).map_err(ExitError::io)?;
+        if let Some(pid) = self.pid()? {
+            kill_process(pid, Signal::TERM).map_err(ExitError::io)?;
             // It may stay as a zombie. Its files are closed when its other threads have ended.
             let runs = |status: String| !status.contains("State:\tZ") || !status.contains("Threads:\t1\n");
-            while fs::read_to_string(format!("/proc/{}/status", node.pid.as_raw_nonzero())).is_ok_and(runs) {
+            while fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).is_ok_and(runs) {
                 sleep(PAUSE).await;
             }
         }

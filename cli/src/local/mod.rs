@@ -1,7 +1,10 @@
-//! What the commands share: the node of this machine, its user, the wallets here, and the terminal.
+//! What the commands share: the node of this machine, its user, the baker here and its load balancer, and the terminal.
 
 mod admin_client;
+pub(crate) mod balancer;
 pub(crate) mod machine;
+pub(crate) mod network;
+pub(crate) mod octez;
 pub(crate) mod output;
 pub(crate) mod terminal;
 pub(crate) mod user;

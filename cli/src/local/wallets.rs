@@ -1,4 +1,4 @@
-//! Finds the directories of octez-client and octez-signer on this machine. What they say is only a suggestion.
+//! Finds the directories of octez-client and octez-signer on this machine, and reads them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,24 +12,59 @@ use tezos::PublicKeyHash;
 use tezos::typed::trim;
 use zeroize::Zeroizing;
 
+use super::octez::Program;
+
+/// The beginning of the name of a copy in a wallet.
+pub(crate) const COPY: &str = "before-quorate-";
+
 /// A directory of octez.
-#[derive(Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Wallet(pub(crate) PathBuf);
 
 #[derive(Deserialize)]
+struct Named<T> {
+    name: String,
+    value: T,
+}
+
+/// One name in a wallet. A key may have several.
 pub(crate) struct Alias {
     pub(crate) name: String,
-    pub(crate) value: PublicKeyHash,
+    pub(crate) key: PublicKeyHash,
+    pub(crate) signs: Signs,
+}
+
+/// How a wallet gets the signatures of a name.
+#[derive(Eq, PartialEq)]
+pub(crate) enum Signs {
+    /// It only knows the address.
+    Never,
+    /// It has the secret key.
+    Itself,
+    /// It asks a signer or a device.
+    At(String),
 }
 
 impl Wallet {
-    /// Returns those in the home directories of all users.
-    pub(crate) fn all() -> BTreeSet<Self> {
+    /// Returns those of these programs, of all users, of octez-manager and of TezBake.
+    pub(crate) fn all(programs: &[Program]) -> BTreeSet<Self> {
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
         let homes = users.lines().filter_map(|user| user.split(':').nth(5)).map(PathBuf::from).chain(env::home_dir());
+        let homes = homes.chain(below(Path::new("/bake-buddy")).map(|dir| dir.join("data")));
         let names = [".tezos-client", ".octez-client", ".tezos-signer", ".octez-signer"];
-        let dirs = homes.flat_map(|home| names.map(|name| home.join(name)));
-        dirs.filter(|dir| dir.is_dir()).map(Self).collect()
+        let dirs = homes.flat_map(|home| below(&home.join(".local/share/octez")).chain(names.map(|it| home.join(it))));
+        let dirs = dirs.chain(below(Path::new("/var/lib/octez"))).filter(|dir| dir.join("public_key_hashs").exists());
+        dirs.chain(programs.iter().filter_map(|it| it.wallet.clone())).map(Self).collect()
+    }
+
+    /// Returns those of this machine.
+    pub(crate) fn here() -> BTreeSet<Self> {
+        Self::all(&Program::all())
+    }
+
+    /// Returns the copies that `quorate connect` has made of it.
+    pub(crate) fn copies(&self) -> impl Iterator<Item = Self> {
+        below(&self.0).filter(|dir| dir.file_name().is_some_and(|it| it.to_string_lossy().starts_with(COPY))).map(Self)
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<Zeroizing<String>> {
@@ -37,29 +72,52 @@ impl Wallet {
         input::file(&path, WRITTEN_BYTES_MAX).ok()
     }
 
-    fn json<T: DeserializeOwned + Default>(&self, name: &str) -> T {
-        self.text(name).and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+    /// Returns the content of a file, which is empty if the file is missing.
+    fn json<T: DeserializeOwned + Default>(&self, name: &str) -> Option<T> {
+        match self.0.join(name).try_exists().ok()? {
+            true => serde_json::from_str(&self.text(name)?).ok(),
+            false => Some(T::default()),
+        }
     }
 
     /// Returns the address of its octez-node.
     pub(crate) fn endpoint(&self) -> Option<String> {
-        Some(self.json::<Value>("config").get("endpoint")?.as_str()?.to_owned())
+        Some(self.json::<Value>("config")?.get("endpoint")?.as_str()?.to_owned())
     }
 
-    pub(crate) fn aliases(&self) -> Vec<Alias> {
-        self.json("public_key_hashs")
+    /// Returns all names, or `None` if they cannot be read.
+    pub(crate) fn aliases(&self) -> Option<Vec<Alias>> {
+        let secrets: Vec<Named<String>> = self.json("secret_keys")?;
+        let secrets = Vec::from_iter(secrets.into_iter().map(|it| (it.name, Zeroizing::new(it.value))));
+        let alias = |Named { name, value }: Named<String>| {
+            let signs = match secrets.iter().find(|(other, _)| *other == name) {
+                None => Signs::Never,
+                Some((_, value)) if value.starts_with("unencrypted:") || value.starts_with("encrypted:") => {
+                    Signs::Itself
+                }
+                Some((_, value)) => Signs::At(value.replace("//localhost:", "//127.0.0.1:")),
+            };
+            // A later octez may know more curves.
+            Some(Alias { name, key: value.parse().ok()?, signs })
+        };
+        Some(self.json::<Vec<_>>("public_key_hashs")?.into_iter().filter_map(alias).collect())
     }
 
-    pub(crate) fn name_of(&self, key: PublicKeyHash) -> Option<String> {
-        self.aliases().into_iter().find(|alias| alias.value == key).map(|alias| alias.name)
+    /// Returns the name under which it has the secret of a key.
+    pub(crate) fn secret_of(&self, key: PublicKeyHash) -> Option<String> {
+        self.aliases()?.into_iter().find(|it| it.key == key && it.signs == Signs::Itself).map(|it| it.name)
     }
 
     /// Returns the key that octez's package bakes with, or the one that is called `baker`, or the only one.
     pub(crate) fn baker(&self) -> Option<PublicKeyHash> {
         let defaults = input::file(Path::new("/etc/default/octez-baker"), WRITTEN_BYTES_MAX).unwrap_or_default();
         let name = defaults.lines().find_map(|line| line.strip_prefix("BAKER_KEY=")).map(trim);
-        let (name, aliases) = (name.filter(|name| !name.is_empty()).unwrap_or("baker"), self.aliases());
+        let (name, aliases) = (name.filter(|name| !name.is_empty()).unwrap_or("baker"), self.aliases()?);
         let named = aliases.iter().find(|alias| alias.name == name || aliases.len() == 1);
-        name.parse().ok().or_else(|| named.map(|alias| alias.value))
+        name.parse().ok().or_else(|| named.map(|alias| alias.key))
     }
+}
+
+fn below(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }

@@ -13,11 +13,13 @@ use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
 use rules::state::NodeStatus;
 use tokio::net::TcpStream;
+use tokio::sync::broadcast::Receiver;
 use tokio::time::{sleep, timeout};
 
 use super::Admin;
 use crate::facts::{load, store};
 use crate::keys::delivery::tokens;
+use crate::metrics::Answer;
 use crate::peers::guests::Host;
 use crate::peers::invitation::{Code, Guest, Invitation, Refusal, Visit, Welcome};
 use crate::peers::tls_transport::key_at;
@@ -164,6 +166,11 @@ impl Admin {
 }
 
 impl Host for Admin {
+    fn answers(&self) -> Option<Receiver<Answer>> {
+        let answers = &self.observer.metrics.answers;
+        Some(answers.subscribe()).filter(|_| answers.receiver_count() == 1)
+    }
+
     fn code(&self) -> Option<Code> {
         self.invitation().filter(|invitation| !invitation.is_used()).map(|invitation| invitation.code)
     }

@@ -30,6 +30,7 @@ use super::types::{AddressRequest, BootstrapResponse, KeyReports, ReloadResponse
 use super::watermarks::WatermarkExport;
 use super::{Admin, checks, key_reports, key_status};
 use crate::cluster::{MemberSpec, NodeShares, OutstandingGrants, after};
+use crate::facts::Roster;
 use crate::peers::invitation::Invitation;
 use crate::request::SignerRequest;
 use crate::request::reply::{Known, Reply};
@@ -57,6 +58,8 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     let routes = Router::new()
         .route("/status", get(status))
+        .route("/nodes", get(nodes))
+        .route("/drill", post(note_drill))
         .route("/cluster/bootstrap", post(bootstrap))
         .route("/cluster/address", post(set_address))
         .route("/keys", get(keys))
@@ -84,6 +87,15 @@ async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
         sleep(admin.config.times.operator_deadline).await;
     }
     Json(admin.observer.status())
+}
+
+async fn nodes(State(admin): State<Arc<Admin>>) -> Json<Roster> {
+    Json(admin.observer.roster())
+}
+
+async fn note_drill(State(admin): State<Arc<Admin>>, Json(has_failed): Json<bool>) -> Result<Json<()>, ApiError> {
+    let failed = |error| ApiError::new(StatusCode::CONFLICT, format!("the result was not stored: {error}"));
+    admin.observer.note_drill(has_failed).map(Json).map_err(failed)
 }
 
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {

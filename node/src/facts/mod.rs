@@ -4,6 +4,7 @@ mod clocks;
 mod keys;
 mod notes;
 mod records;
+mod roster;
 mod shared;
 
 use std::path::Path;
@@ -25,6 +26,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::clocks::leader_clock;
 pub(crate) use self::keys::signed;
+pub use self::roster::{Roster, RosterKey, Server};
 use crate::cluster::{Capabilities, Cluster, View, responds};
 use crate::config::Config;
 use crate::keys::Keyring;
@@ -47,7 +49,7 @@ pub(crate) struct Observer {
 
 impl Observer {
     pub(crate) fn new(config: &Config, cluster: Cluster, keyring: Arc<Keyring>, metrics: Arc<Metrics>) -> Arc<Self> {
-        let notes = Mutex::new(notes::Notes::load(&config.data_dir));
+        let notes = Mutex::new(notes::Notes::load(&config.data_dir, cluster.data_dir().fingerprint()));
         let (faults, witness) = (Faults::default(), Witness::default());
         Arc::new(Self { config: config.clone(), cluster, keyring, metrics, faults, witness, notes })
     }
@@ -111,7 +113,7 @@ impl Observer {
             faults: self.own_faults(),
             enrolled,
             minute_ms: milliseconds(times.minute()),
-            update_balancer: self.config.baker.map(|_| self.config.update_balancer()),
+            connect: self.config.baker.map(|_| self.config.connect_command()),
             is_service: std::env::var_os("NOTIFY_SOCKET").is_some(),
             heartbeats_to: self.config.heartbeat_url.as_ref().map(ToString::to_string),
         }
@@ -161,6 +163,8 @@ impl Observer {
             silence: call_error.as_deref().and_then(silence),
             error: facts.distrusts_us.clone().or(call_error),
             can_sign: capabilities.can_sign,
+            drill_age_s: facts.note.drill.passed_at_s.map(|at_s| system_clock()().as_secs().saturating_sub(at_s)),
+            drill_failed: facts.note.drill.failed,
             draining: capabilities.draining,
             power: capabilities.power,
             formats: match own {

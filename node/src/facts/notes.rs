@@ -6,9 +6,10 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use raft_store::replica::system_clock;
 use rules::member::Fingerprint;
 use rules::names::NodeName;
-use status::{Fault, Note};
+use status::{Drill, Fault, Note};
 use tokio::time::Instant;
 
 use super::{Observer, load, microseconds, milliseconds, store};
@@ -20,6 +21,8 @@ const TAG: u8 = 0;
 
 /// The file with the names of the other nodes, so that a dead one keeps its name.
 const FILE: &str = "names.json";
+/// The file with the key of this node, and its last drill.
+const DRILL: &str = "drill.json";
 
 /// A client that has sent no health check for so long is forgotten.
 const SILENCE: Duration = Duration::from_secs(60);
@@ -42,11 +45,15 @@ pub(crate) struct Notes {
     checks: BTreeMap<IpAddr, (u32, Instant)>,
     /// When Prometheus has last read the metrics.
     pub(crate) scraped_at: Option<Instant>,
+    drill: Drill,
 }
 
 impl Notes {
-    pub(super) fn load(dir: &Path) -> Self {
-        Self { names: load(&dir.join(FILE)).unwrap_or_default(), checks: BTreeMap::new(), scraped_at: None }
+    pub(super) fn load(dir: &Path, own: Fingerprint) -> Self {
+        let drill = load(&dir.join(DRILL))
+            .and_then(|(node, drill): (Fingerprint, _)| (own == node).then_some(drill))
+            .unwrap_or_default();
+        Self { names: load(&dir.join(FILE)).unwrap_or_default(), checks: BTreeMap::new(), scraped_at: None, drill }
     }
 
     /// Counts a health check.
@@ -59,6 +66,15 @@ impl Notes {
 }
 
 impl Observer {
+    /// Notes the result of a drill that has just ended.
+    pub(crate) fn note_drill(&self, failed: bool) -> std::io::Result<()> {
+        let passed_at_s = if failed { self.notes.lock().drill.passed_at_s } else { Some(system_clock()().as_secs()) };
+        let drill = Drill { passed_at_s, failed };
+        store(&self.config.data_dir.join(DRILL), &(self.cluster.data_dir().fingerprint(), drill))?;
+        self.notes.lock().drill = drill;
+        Ok(())
+    }
+
     pub(super) fn own_faults(&self) -> Vec<Fault> {
         let keystores = self.keyring.errors().into_iter().take(ERRORS_MAX).map(|error| Fault::Keystore { error });
         self.faults.all().into_iter().chain(keystores).collect()
@@ -76,6 +92,8 @@ impl Observer {
             checks: notes.checks.iter().map(|(client, (count, _))| (*client, *count)).collect(),
             settings: self.config.common_settings(),
             is_scraped: notes.scraped_at.is_some_and(|at| at.elapsed() < SCRAPED),
+            ports: Some((self.config.signer_address(), self.config.ops_listen.port())),
+            drill: notes.drill,
             faults,
             shared: shared.take(KEYS_MAX).collect(),
             whole_keys: whole.into_iter().flatten().collect(),

@@ -20,11 +20,13 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Metric, Registry, Unit};
 use raft_store::replica::Replica;
 use tezos::PublicKeyHash;
+use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 use self::conflicts::{Conflicts, ConflictsByKey};
 use crate::request::reply::Reply;
 pub use faults::Faults;
+pub use recent::Answer;
 use recent::Recent;
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
@@ -42,6 +44,8 @@ pub struct Metrics {
     requests_seconds: Histograms<2>,
     stages_seconds: Histograms<1>,
     pub(crate) recent: Mutex<Recent>,
+    /// For the drill of another node.
+    pub(crate) answers: broadcast::Sender<Answer>,
     started: Instant,
 }
 
@@ -79,6 +83,7 @@ impl Default for Metrics {
             requests_seconds: Family::new_with_constructor(histogram),
             stages_seconds: Family::new_with_constructor(histogram),
             recent: Mutex::default(),
+            answers: broadcast::Sender::new(1024),
             started: Instant::now(),
         };
         metrics.register();

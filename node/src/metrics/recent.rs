@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use status::{Reason, Speed, Unsigned};
-use tezos::PublicKeyHash;
+use tezos::{Kind, Level, PublicKeyHash};
 use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -19,6 +20,19 @@ const NEW_MAX: usize = 10;
 const OLD_MAX: usize = 2;
 /// As many as the page shows.
 const LEVELS_MAX: usize = 100;
+
+/// What a client of this node has got for one request.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Answer {
+    /// The key that it has asked for.
+    pub key: PublicKeyHash,
+    /// The kind and the level, if it is a consensus message.
+    pub place: Option<(Kind, Level)>,
+    /// How long it has waited in this node.
+    pub took: Duration,
+    /// The reply, if that is no signature.
+    pub error: Option<String>,
+}
 
 /// The last hour of signatures, and the last request without one for each key, kind and reason. Clients can make up
 /// keys, so those that are not enrolled count as one.

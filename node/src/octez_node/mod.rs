@@ -4,6 +4,7 @@ pub mod baker;
 pub(crate) mod delegate;
 pub mod mempool;
 
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -17,6 +18,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tezos::typed::trim;
 use tezos::{ChainId, Level};
+use tokio::net::lookup_host;
 
 use crate::exit::ExitError;
 use crate::http_client::{self, describe};
@@ -197,13 +199,25 @@ impl OctezNode {
             error = match node.ask::<Header>("/chains/main/blocks/head/header").await {
                 Ok(head) => return Ok(Self { chain: head.chain_id, ..node }),
                 Err(error) if error.by_hand.is_none() || node.name().starts_with("https") => error.to_string(),
-                Err(_silent) => format!(
-                    "It does not answer at {}.\noctez-node answers other machines only if you start it with --rpc-addr 0.0.0.0",
-                    node.name()
-                ),
+                Err(_silent) => node.silent().await,
             };
         }
         Err(ExitError::failed(error))
+    }
+
+    /// Says what to do if nothing answers at a typed address. octez chooses its access list by the address that it listens
+    /// on, so with `0.0.0.0` it would refuse its own baker.
+    async fn silent(&self) -> String {
+        let found = lookup_host(Address::typed(&self.name(), 80).unwrap_or_default().to_string()).await;
+        let next = match found.ok().and_then(|mut all| all.next()) {
+            None => "There is no such host.".to_owned(),
+            Some(at) if at.ip() == Ipv4Addr::LOCALHOST || at.ip() == Ipv6Addr::LOCALHOST => "Start it.".to_owned(),
+            Some(at) => format!(
+                "If it runs there, keep its address, and add this one if it is private:\n  \
+                 --rpc-addr 127.0.0.1:{PORT} --rpc-addr {at}\nIts firewall must let your three machines in."
+            ),
+        };
+        format!("It does not answer at {}.\n{next}", self.name())
     }
 
     /// Says what to do if nothing answers.
@@ -211,7 +225,7 @@ impl OctezNode {
         match Address::typed(&self.name(), 80).map(|address| address.port()) {
             _ if self.name().starts_with("https") => "start it, or write http:// if that port has no TLS",
             Ok(80) => "start it, or add its port, usually :8732",
-            Ok(_) | Err(_) => "start it",
+            Ok(_) | Err(_) => "start it, and let this machine through its firewall",
         }
     }
 

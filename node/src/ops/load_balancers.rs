@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::config::{Config, Times};
+use crate::facts::{Roster, Server, milliseconds};
 
 const HAPROXY: &str = include_str!("../../../deploy/haproxy.cfg");
 const NGINX: &str = include_str!("../../../deploy/nginx.conf");
@@ -16,17 +17,30 @@ pub fn lines(config: &Config, hosts: &[(String, &str)]) -> Vec<String> {
     new_lines(hosts, config.signer.listen, config.ops_listen)
 }
 
-/// Returns the whole configuration of HAProxy. That for nodes with HTTPS would need their certificates.
-pub(crate) fn haproxy(config: &Config, hosts: &[(String, &str)]) -> Option<String> {
-    let is_server = |line: &&str| line.contains(" check port ");
-    let lines = lines(config, hosts);
-    let servers = lines.iter().map(String::as_str).filter(is_server);
-    let limit = |times: &Times| format!("timeout server {}ms", times.deadline.as_millis().saturating_add(500));
-    let file = HAPROXY.replace(&limit(&Times::default()), &limit(&config.times));
-    let others = file.lines().skip(1).filter(|line| !is_server(line));
-    let first = "# HAProxy in front of your Quorate nodes. Fetch this file again when they change.";
-    let all: Vec<_> = [first].into_iter().chain(others).chain(servers).chain([""]).collect();
-    (!hosts.is_empty() && config.signer.tls.is_none()).then(|| all.join("\n"))
+/// Returns a new configuration of HAProxy, with this first line.
+pub fn haproxy(title: &str, roster: &Roster) -> String {
+    let limit = |deadline_ms: u64| format!("timeout server {}ms", deadline_ms.saturating_add(500));
+    let file = HAPROXY.replace(&limit(milliseconds(Times::default().deadline)), &limit(roster.deadline_ms));
+    with_servers(&format!("# {title}\n{}", file.split_once('\n').unwrap_or_default().1), &roster.nodes)
+}
+
+/// Returns a configuration of HAProxy with these nodes instead of the earlier ones. All other lines stay.
+pub fn with_servers(file: &str, servers: &[Server]) -> String {
+    let (mut lines, mut is_ours, mut end) = (Vec::new(), false, None);
+    for line in file.lines() {
+        if line.starts_with(char::is_alphabetic) {
+            is_ours = line.trim() == "backend quorate";
+        }
+        if !(is_ours && line.trim().starts_with("server ")) {
+            lines.push(format!("{line}\n"));
+        }
+        if is_ours {
+            end = Some(lines.len());
+        }
+    }
+    let new = servers.iter().map(|it| format!("    server {} {} check port {}\n", it.name, it.signer, it.ops_port));
+    lines.insert(end.unwrap_or(lines.len()), new.collect());
+    lines.concat()
 }
 
 fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> Vec<String> {
@@ -69,6 +83,16 @@ fn new_lines(hosts: &[(String, &str)], signer: SocketAddr, ops: SocketAddr) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_servers_of_quorate_are_replaced() {
+        let file =
+            |line| format!("backend quorate\n    retries 9\n{line}backend mine\n    server a b:1 check port 2\n");
+        let server =
+            Server { name: "n4".parse().unwrap(), signer: "n4:1".parse().unwrap(), ops_port: 2, answers: true };
+        let new = with_servers(&file("    server n1 n1:1 check port 2\n"), &[server]);
+        assert_eq!(new, file("    server n4 n4:1 check port 2\n"));
+    }
 
     #[test]
     fn the_lines_are_like_those_of_the_examples() {

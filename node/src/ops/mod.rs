@@ -58,6 +58,7 @@ impl Handler for Ops {
         let response = match (request.uri().path(), &self.observer) {
             ("/", Some(observer)) => html(status::page(&observer.status())),
             ("/haproxy.cfg", Some(observer)) => haproxy(observer),
+            ("/nodes", Some(observer)) => reply::json(StatusCode::OK, &json!(observer.roster())),
             ("/baking", Some(observer)) => match observer.status().not_baking {
                 None => reply::json(StatusCode::OK, &json!({ "status": "ok" })),
                 Some(reason) => {
@@ -102,13 +103,12 @@ impl Handler for Ops {
 }
 
 fn haproxy(observer: &Observer) -> Response<Full<Bytes>> {
-    let facts = observer.facts();
-    let mut hosts = facts.hosts();
-    // HAProxy asks the first one, so an operator chooses it by fetching the file there.
-    hosts.sort_by_key(|(_, host)| !facts.member.starts_with(&format!("{host}:")));
-    match load_balancers::haproxy(&observer.config, &hosts) {
-        Some(text) => reply::text(StatusCode::OK, "text/plain; charset=utf-8", text),
-        None => reply::empty(StatusCode::NOT_FOUND),
+    let (roster, title) =
+        (observer.roster(), "HAProxy in front of your Quorate nodes. Fetch this file again when they change.");
+    // That for HTTPS would need certificates.
+    match roster.nodes.is_empty() || roster.https {
+        true => reply::empty(StatusCode::NOT_FOUND),
+        false => reply::text(StatusCode::OK, "text/plain; charset=utf-8", load_balancers::haproxy(title, &roster)),
     }
 }
 

@@ -21,9 +21,12 @@ use tokio_rustls::server::TlsStream;
 
 use super::addresses::Addresses;
 use super::connection::{self, set_options};
+use super::drill;
 use super::guests::{self, Host, SharedHost};
 use super::pins::PinSet;
-use super::tls::{GUESTS, OwnKey, STRANGERS, guests_server_config, server_config, strangers_server_config};
+use super::tls::{
+    DRILL, GUESTS, OwnKey, STRANGERS, drill_server_config, guests_server_config, server_config, strangers_server_config,
+};
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 use crate::admission::{Admission, Admitted};
 use crate::http_client::describe;
@@ -50,6 +53,7 @@ pub struct Acceptors {
     pub(super) peers: Arc<ServerConfig>,
     strangers: Arc<ServerConfig>,
     guests: Arc<ServerConfig>,
+    drill: Arc<ServerConfig>,
     pub(super) host: SharedHost,
 }
 
@@ -60,6 +64,7 @@ impl Acceptors {
             peers: Arc::new(server_config(own_key, pins)?),
             strangers: Arc::new(strangers_server_config(own_key)?),
             guests: Arc::new(guests_server_config(own_key)?),
+            drill: Arc::new(drill_server_config(own_key, pins)?),
             host: SharedHost::default(),
         })
     }
@@ -186,6 +191,7 @@ enum Client {
     Peer,
     Stranger,
     Guest(Arc<dyn Host>),
+    Drill(Arc<dyn Host>),
 }
 
 impl Acceptor {
@@ -199,6 +205,7 @@ impl Acceptor {
         let (config, client) = match self.tls.host.get().and_then(|host| host.upgrade()) {
             _ if wants(STRANGERS) => (&self.tls.strangers, Client::Stranger),
             Some(host) if wants(GUESTS) && host.code().is_some() => (&self.tls.guests, Client::Guest(host)),
+            Some(host) if wants(DRILL) => (&self.tls.drill, Client::Drill(host)),
             _ => (&self.tls.peers, Client::Peer),
         };
         Ok((start.into_stream(Arc::clone(config)).await?, client))
@@ -231,9 +238,18 @@ impl Acceptor {
         let place = self.connections.admit(id);
         let _place = place.map_err(|_full| format!("closed: node {id} has too many connections"))?;
 
-        let served = connection::serve(stream, Peer { id, key }, self.service.as_ref());
+        let served = async {
+            match client {
+                Client::Drill(host) => {
+                    drill::serve(stream, host.answers().ok_or("another drill runs")?).await.map_err(BoxError::from)
+                }
+                Client::Peer | Client::Stranger | Client::Guest(_) => {
+                    Ok(connection::serve(stream, Peer { id, key }, self.service.as_ref()).await?)
+                }
+            }
+        };
         tokio::select! {
-            ended = served => Ok(ended?),
+            ended = served => ended,
             // After an error, the PinSet is gone, and the pins stay as they are.
             Ok(_) = pins.wait_for(|pins| pins.get(&key) != Some(&id)) => {
                 Err(format!("closed: {key} is no longer pinned for node {id}").into())

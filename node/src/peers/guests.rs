@@ -16,15 +16,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::broadcast::Receiver;
 use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, client, server};
 
 use super::accept::HANDSHAKE_TIMEOUT;
 use super::tls::{OwnKey, guests_client_config};
+use crate::metrics::Answer;
 use crate::peers::invitation::{Code, Refusal, Visit, Welcome};
 
-/// The part of a node that has its invitation.
+/// The part of a node that answers the commands of other machines.
 pub(crate) trait Host: Send + Sync {
+    /// Returns what its clients get from now on, for a drill. It serves only one at a time.
+    fn answers(&self) -> Option<Receiver<Answer>>;
+
     /// Returns the code, while one is valid.
     fn code(&self) -> Option<Code>;
 
@@ -55,14 +60,14 @@ async fn verify(stream: &mut (impl AsyncRead + Unpin), code: &Code, challenge: [
     hmac::verify(&code.key(), &challenge, &proof).map_err(|_wrong| io::Error::other("wrong code of an invitation"))
 }
 
-async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+pub(super) async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
     let json = serde_json::to_vec(message)?;
     stream.write_u16(json.len().try_into().map_err(io::Error::other)?).await?;
     stream.write_all(&json).await?;
     stream.flush().await
 }
 
-async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+pub(super) async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     let mut json = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut json).await?;
     crate::input::foreign(&json).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
@@ -110,6 +115,10 @@ mod tests {
     use super::*;
 
     impl Host for Code {
+        fn answers(&self) -> Option<Receiver<Answer>> {
+            None
+        }
+
         fn code(&self) -> Option<Code> {
             Some(self.clone())
         }

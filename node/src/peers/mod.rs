@@ -8,6 +8,7 @@ pub mod accept;
 pub mod addresses;
 pub mod candidate_filter;
 mod connection;
+pub mod drill;
 mod frame;
 pub mod guests;
 pub mod invitation;

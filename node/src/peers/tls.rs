@@ -178,6 +178,17 @@ pub(super) fn guests_client_config(own_key: &OwnKey) -> Result<ClientConfig, Err
     client(own_key, PinVerifier::Anyone, GUESTS)
 }
 
+/// The protocol of `quorate drill`, with the keys of two members.
+pub(super) const DRILL: &[u8] = b"quorate-drill";
+
+pub(super) fn drill_server_config(own_key: &OwnKey, pins: &PinSet) -> Result<ServerConfig, Error> {
+    server(own_key, PinVerifier::Client(pins.clone()), DRILL)
+}
+
+pub(super) fn drill_client_config(own_key: &OwnKey, node: u64, pin: Fingerprint) -> Result<ClientConfig, Error> {
+    client(own_key, PinVerifier::Server { node, pin }, DRILL)
+}
+
 fn client(own_key: &OwnKey, keys: PinVerifier, protocol: &[u8]) -> Result<ClientConfig, Error> {
     let mut config = ClientConfig::builder_with_provider(default_provider().into())
         .with_protocol_versions(&[&TLS13])?

@@ -224,7 +224,7 @@ fn is_other_version(error: &io::Error) -> bool {
 
 /// Connects to the member at `address`. Adds all addresses of its name to `members`. TCP gets the time `limit`, and
 /// TLS then gets [`HANDSHAKE_TIMEOUT`].
-async fn connect(
+pub(super) async fn connect(
     tls: Arc<ClientConfig>,
     address: &str,
     members: &Addresses,

@@ -12,7 +12,7 @@ use tezos::{ChainId, Digest, Kind, LevelRound};
 use tokio::time::Instant;
 
 use super::sender::Sender;
-use crate::metrics::{Metrics, Via};
+use crate::metrics::{Answer, Metrics, Via};
 use crate::request::SignerRequest;
 use crate::request::reply::{Known, Refused, Reply};
 
@@ -120,15 +120,21 @@ impl<'request> RequestContext<'request> {
             metrics.count_conflict(&key);
         }
         let Sender::Client(client) = self.sender else { return };
+        // A follower has not read the message.
+        let place = || match SignableMessage::decode(key.curve(), self.request.bytes().to_vec()) {
+            Ok(SignableMessage::Consensus(message)) => Some((message.kind(), message.level_round().level)),
+            Ok(SignableMessage::Operation(_)) | Err(_) => None,
+        };
+        if metrics.answers.receiver_count() > 0 {
+            let error = unsigned.as_ref().map(|(.., text)| text.clone());
+            drop(metrics.answers.send(Answer { key, place: place(), took, error }));
+        }
         let Some((_, reason, text)) = unsigned else {
             return metrics.recent.lock().signed(key, kind, took);
         };
-        // A follower has not read the message. A level that is far too high would move the strip on the page.
-        let level = match SignableMessage::decode(key.curve(), self.request.bytes().to_vec()) {
-            _ if matches!(reason, Reason::AboveHead | Reason::TooFarAhead | Reason::ChainNotAllowed) => None,
-            Ok(SignableMessage::Consensus(message)) => Some(message.level_round().level),
-            Ok(SignableMessage::Operation(_)) | Err(_) => None,
-        };
+        // A level that is far too high would move the strip on the page.
+        let is_wild = matches!(reason, Reason::AboveHead | Reason::TooFarAhead | Reason::ChainNotAllowed);
+        let level = place().filter(|_| !is_wild).map(|(_, level)| level);
         let (enrolled, sender) = (known.enrolled.map(|_| key), client.to_string());
         let unsigned = Unsigned {
             last: UnsignedRequest { reason, kind: kind.to_owned(), key: enrolled, text, sender, count: 1, age_s: 0 },

@@ -9,7 +9,8 @@ use rules::member::Fingerprint;
 use super::directory::{self, Directory};
 use super::files::Files;
 use super::{
-    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED, PEERS, SNAPSHOT, earlier,
+    BOOT, CONVERTING, CREATING, DATABASE, DataDir, DataDirError, GUARD, IDENTITY, LAST_SIGNED, PEERS, RESERVE,
+    SNAPSHOT, earlier,
 };
 use crate::audit::Auditor;
 use crate::hello::{Boot, PeerRecord};
@@ -55,6 +56,18 @@ impl DataDir {
             disk::rename(mirror, &disk::free_path(Path::new(&start)))?;
         }
         Ok((Self::create_in(&directory, cluster)?, old))
+    }
+
+    /// Deletes the node in a directory, and all earlier ones. Other files stay.
+    pub fn erase(path: &Path) -> Result<(), DataDirError> {
+        let _locked = Directory::lock(path)?;
+        set_aside(path)?;
+        for entry in fs::read_dir(path)?.flatten() {
+            if entry.file_name() == RESERVE || entry.file_name().to_string_lossy().starts_with("old-node-") {
+                disk::remove(&entry.path())?;
+            }
+        }
+        Ok(disk::sync_dir(path)?)
     }
 
     /// Takes a node out of a cluster in which it has neither voted nor stored an entry, for example

@@ -20,7 +20,12 @@ use crate::{codec, disk};
 impl DataDir {
     /// Returns whether the node in a directory is in a cluster, only to give advice. It changes and locks nothing.
     pub fn cluster_at(path: &Path) -> Option<ClusterState> {
-        Some(Identity::decode(&Zeroizing::new(fs::read(path.join(IDENTITY)).ok()?)).ok()?.cluster)
+        Some(Self::identity_at(path)?.cluster)
+    }
+
+    /// Returns the identity of the node in a directory, which may be running.
+    pub fn identity_at(path: &Path) -> Option<Identity> {
+        Identity::decode(&Zeroizing::new(fs::read(path.join(IDENTITY)).ok()?)).ok()
     }
 
     /// Opens the data directory of a node: locks it, checks and syncs every small file, and counts

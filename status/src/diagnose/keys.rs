@@ -65,7 +65,7 @@ fn no_key(facts: &Facts) -> Problem {
     let problem = Problem::new(Code::NoKey, Cost::Now, "No key is enrolled");
     match facts.enrolled.values().min_by_key(|key| key.signed_s().unwrap_or(u64::MAX)) {
         Some(key) => disabled(key.hash, Cost::Now),
-        None if facts.update_balancer.is_some() => {
+        None if facts.connect.is_some() => {
             problem.run("To continue the setup, run on the first machine", "quorate setup")
         }
         None => problem.run(
@@ -88,7 +88,13 @@ fn cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     if !key.enabled {
         let is_asked = refused.is_some_and(|problem| problem.stops_baking());
         let was_used = key.signed_s().is_some_and(|age_s| age_s < facts.minutes(60));
-        let is_replaced = key.baker.as_ref().is_some_and(|baker| !baker.signs_with(hash));
+        // Nobody asks the chain about a disabled key, so what it has said may be old.
+        let is_replaced = key.baker.as_ref().is_some_and(|baker| {
+            let is_its =
+                |other: &&KeyFacts| other.bakes() && other.baker.as_ref().is_some_and(|it| it.address == baker.address);
+            let mut ages = facts.enrolled.values().filter(is_its).filter_map(|it| it.signed.get(&Kind::Attestation));
+            !baker.signs_with(hash) || ages.any(|(_, age_s)| Some(*age_s) < key.signed_s())
+        });
         let has_moved = facts.rivals.iter().any(|rival| rival.key == hash);
         let problem = disabled(hash, if is_asked { Cost::Now } else { Cost::Later });
         return ((is_asked || was_used && !is_replaced) && !has_moved).then_some(problem);
@@ -104,7 +110,8 @@ fn cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     }
     if let Some(baker) = key.baker.as_ref().filter(|baker| baker.is_deactivated) {
         let what = format!("The chain has deactivated your baker {}, so it gets no rights", baker.address);
-        let command = format!("octez-client register key {} as delegate", baker.address);
+        let command =
+            format!("octez-client --base-dir WALLET --endpoint OCTEZ_NODE register key {} as delegate", baker.address);
         return Some(Problem::new(Code::Deactivated, Cost::Now, what).run("Where its manager key is, run", command));
     }
     if key.policy.role == KeyRole::Companion

@@ -14,7 +14,7 @@ pub use nodes::unknown_to;
 
 use std::collections::BTreeSet;
 
-use crate::words::{and, capital, duration};
+use crate::words::{allow_peer, and, capital, duration};
 use crate::{Code, Cost, Facts, KeyFacts, Problem, Rival, Verdict};
 
 /// Returns all problems, the most expensive first.
@@ -82,6 +82,13 @@ fn passing(facts: &Facts) -> Option<Problem> {
     if !facts.bootstrap_on.is_empty() {
         let next = format!("Run the same `quorate cluster bootstrap` command on {} too.", and(&facts.bootstrap_on));
         return Some(problem(Code::Starting, "has no majority yet").next(next));
+    }
+    if let Some(own) = facts.own().filter(|_| facts.is_stuck_joining()) {
+        let next = "Your cluster may be fine: see `quorate check` there. If its nodes have firewalls, run on each";
+        return Some(
+            problem(Code::Starting, "is being added, and has not reached the leader")
+                .run(next, allow_peer(&own.address)),
+        );
     }
     if facts.own().is_some_and(|own| own.draining) {
         let next = "Your load balancer uses the other nodes, if there are any.";

@@ -174,7 +174,7 @@ pub fn unknown_to(facts: &Facts, node: &NodeReport) -> String {
 /// Names the nodes that a load balancer does not check. Only for clusters of `quorate setup`: elsewhere, each node
 /// may have a separate checker, such as a kubelet.
 fn balancers(facts: &Facts, nodes: &[&NodeReport]) -> Vec<Problem> {
-    let Some(update) = &facts.update_balancer else { return Vec::new() };
+    let Some(connect) = &facts.connect else { return Vec::new() };
     let clients = nodes.iter().flat_map(|node| &node.facts.note.checks);
     let balancers: BTreeSet<_> = clients.filter(|(_, count)| **count >= CHECKS_MIN).map(|(client, _)| client).collect();
     let knows = |client, node: &&NodeReport| node.facts.note.checks.contains_key(client);
@@ -184,8 +184,8 @@ fn balancers(facts: &Facts, nodes: &[&NodeReport]) -> Vec<Problem> {
         let unknown: Vec<_> = nodes.iter().filter(|node| !knows(*balancer, node)).collect();
         let what = format!("The load balancer {balancer} does not know {}", and(unknown.iter().map(|it| &it.name)));
         let problem = Problem::new(Code::Balancer, if has_spare { Cost::Later } else { Cost::Soon }, what);
-        let problem = problem.next("Your baker stops if the other nodes fail. There, run:");
-        (!unknown.is_empty()).then(|| Problem { commands: update.to_vec(), ..problem })
+        let next = "Your baker stops if the other nodes fail. To update it, and to test the firewalls, run there";
+        (!unknown.is_empty()).then(|| problem.run(next, connect))
     });
     problems.collect()
 }

@@ -31,7 +31,7 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
             Cost::Little,
             format!("If {} fails, your baker gets no signature", facts.own_name()),
         );
-        let command = if facts.update_balancer.is_some() { "quorate setup" } else { "quorate invite" };
+        let command = if facts.connect.is_some() { "quorate setup" } else { "quorate invite" };
         all.push(problem.run("For two more machines, run", command));
     }
     if facts.backup_age_s.is_none_or(|age_s| age_s > BACKUP_S) {

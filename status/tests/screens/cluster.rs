@@ -86,6 +86,8 @@ pub(crate) fn healthy(size: u8) -> Facts {
             error: None,
             silence: None,
             can_sign: [(hash(0), true)].into(),
+            drill_age_s: None,
+            drill_failed: false,
             draining: false,
             power: Power::Unknown,
             formats: vec![1, 2],
@@ -104,7 +106,7 @@ pub(crate) fn healthy(size: u8) -> Facts {
         backup_age_s: Some(10_800),
         enrolled: [(hash(0), key(0))].into(),
         minute_ms: 60_000,
-        update_balancer: Some(["curl ...".to_owned(), "systemctl restart haproxy".to_owned()]),
+        connect: Some("quorate connect 10.0.0.1".to_owned()),
         ..Facts::default()
     }
 }

@@ -87,6 +87,12 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         let node = dead(it, 3);
         (node.votes, node.status) = (false, NodeStatus::Joining)
     }),
+    ("new node behind a firewall", |it| {
+        let me = it.me;
+        it.nodes.iter_mut().for_each(|node| node.votes = false);
+        it.nodes.iter_mut().filter(|node| me == Some(node.id)).for_each(|own| own.status = NodeStatus::Joining);
+        (it.may_fail, it.leader) = (None, None)
+    }),
     ("one node of another version", |it| dead(it, 3).silence = Some(Silence::OtherVersion)),
     ("two nodes of another version", |it| {
         [1, 3].into_iter().for_each(|id| dead(it, id).silence = Some(Silence::OtherVersion))

@@ -36,7 +36,7 @@ fn no_line_of_a_paste_is_left_for_the_shell_r32() {
             "key import",
             format!("{ASKED} «root@old:~# cat secret_keys\n{two}\nroot@old:~# » Which key (a, b)? «b» $OTHER"),
         ),
-        ("key import", format!("{ASKED} «$SECRET\n$OTHER_SECRET» ... press Enter: «» ... several secret keys;")),
+        ("key import", format!("{ASKED} «$SECRET\n$OTHER_SECRET» ... several secret keys,")),
         ("key import", format!("{ASKED} «{start}» no complete key yet; ... Enter: «{end}» $OTHER")),
         ("key import", format!("{ASKED} «{}\n$OTHER_SECRET» $OTHER", "x ".repeat(3_000))),
         (

@@ -26,8 +26,7 @@ fn the_same_line_replaces_a_node() {
         1 of 3 nodes may fail now
         The load balancer of your baker does not know 10.0.0.4.
         On its machine, run:
-            curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
-            systemctl restart haproxy";
+            quorate connect 10.0.0.1";
     invite.ends(0, replaced);
 
     // The removed machine still has the key. An old script must not make it a second signer.
@@ -56,10 +55,10 @@ fn a_member_leaves_its_cluster_only_through_that_cluster() {
     site.run(2, &line).ends(1, needed);
     site.script(1, "cluster remove n2 10.0.0.3 --yes").unwrap();
     site.until(2, "check", "1. This node was removed from its cluster");
-    let advice = site.script(2, "check").unwrap_err();
-    site.sh(2, advice.lines().find(|line| line.contains("shred -u")).unwrap()).unwrap();
-    assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 0]);
-    site.run(2, &line).ends(0, "The old node of this machine can never return. ...");
+    site.until(2, "check", "quorate erase");
+    site.script(2, "erase --yes").unwrap();
+    assert!(site.key_files(1) == 1 && !site.path(2, "data/keys").exists());
+    site.run(2, &line).ends(0, "This machine is n2 ...");
     site.kill(1);
     site.run(1, &line).ends(
         1,
@@ -157,7 +156,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     let question = "Send the secret key of $OTHER to n1 at 10.0.0.1 and n2 at 10.0.0.7? (yes/no):";
     add.play(question).ends(
         1,
-        "«no» Now, as the user of your baker, ... --force quorate: nothing was sent. `quorate key send` asks again.",
+        "«no» Now connect your baker. ... --key $OTHER quorate: nothing was sent. `quorate key send` asks again.",
     );
     assert!(site.script(1, "key send --yes").unwrap_err().contains("this node lacks a key"));
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
@@ -182,12 +181,12 @@ fn check_names_the_most_expensive_problem_first_r24() {
     let problems = "
         Your baker gets signatures, but something needs your attention: the last signature was * * ago.
         1. The load balancer 10.0.0.10 does not know n2 and n3.
-           Your baker stops if the other nodes fail. There, run:
-             curl -fo /etc/haproxy/haproxy.cfg http://10.0.0.1:7201/haproxy.cfg
-             systemctl restart haproxy
+           Your baker stops if the other nodes fail. To update it, and to test the firewalls, run there:
+             quorate connect 10.0.0.1
         ... Your baker $BAKER cannot vote. To allow that and staking, run:
              quorate key edit $BAKER --operation * --ballot yay,nay,pass
         ... No alert is set up, ... quorate setup --heartbeat-url URL
+        Last passed `quorate drill`: n1 never, n2 never and n3 never.
         * other things are fine. `quorate check --all` lists them.";
     site.until(1, "check", "does not know n2 and n3");
     site.run(1, "check").ends(1, problems);
@@ -216,6 +215,15 @@ fn check_on_the_bakers_machine(site: &Site) {
     site.write(5, ".tezos-client/public_key_hashs", r#"[{ "name": "b", "value": "$BAKER" }]"#);
     site.write(5, ".tezos-client/secret_keys", r#"[{ "name": "b", "value": "unencrypted:$SECRET" }]"#);
     site.until(5, "check 10.0.0.1:6732", "signs with $BAKER in another way");
+    let second = |file: &str, first: &str, second: &str| {
+        let entries = json!([{ "name": "new", "value": first }, { "name": "b", "value": second }]);
+        site.write(5, &format!(".tezos-client/{file}"), &entries.to_string());
+    };
+    second("public_key_hashs", "$BAKER", "$BAKER");
+    second("secret_keys", "http://10.0.0.1:6732/$BAKER", "unencrypted:$SECRET");
+    site.until(5, "check 10.0.0.1:6732", "in another way, under the name \"b\"");
+    site.write(5, ".tezos-client/secret_keys", "[{");
+    site.until(5, "check 10.0.0.1:6732", "1. The wallet $DIR/5/.tezos-client cannot be read");
 
     let remote = r#"{ "name": "b", "value": "http://10.0.0.1:6732/$BAKER" }"#;
     site.write(5, ".tezos-client/secret_keys", &format!("[{remote}]"));

@@ -15,13 +15,14 @@ use cli::dev::message::consensus;
 use parking_lot::Mutex;
 use raft_store::replica::system_clock;
 use rustix::net::sockopt::socket_peercred;
-use rustix::process::{Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tezos::authentication::authentication_message;
 use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 
 use super::terminal::{Terminal, real};
+use crate::support::access_list;
 use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
 
 /// Two accounts of octez's sandbox.
@@ -185,6 +186,19 @@ impl Site {
     }
 
     pub(super) fn signs_with(&self, key: &PublicKey, address: u8, level: u32) -> bool {
+        let status = self.ask(key, address, level, "--retry 20 --retry-delay 1").unwrap();
+        assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
+        status == "200"
+    }
+
+    /// Asks once for an attestation of the baker. Returns whether it got one.
+    pub(super) fn attests(&self, address: u8, level: u32) -> bool {
+        let key = SecretKey::parse(NAMES[0].1).unwrap();
+        self.ask(key.public_key(), address, level, "--max-time 2.5").is_ok_and(|status| status == "200")
+    }
+
+    /// Returns the status of the response.
+    fn ask(&self, key: &PublicKey, address: u8, level: u32, options: &str) -> Result<String, String> {
         let (hash, at) = (key.hash(), level_round(level, 0));
         let message = consensus(key.curve(), Kind::Attestation, ChainId::MAINNET, at, 0);
         let signature = self.client.sign(&authentication_message(&hash, &message));
@@ -192,10 +206,7 @@ impl Site {
             "-H content-type:application/json -d '{}' 'http://10.0.0.{address}:6732/keys/{hash}?version=3&authentication={signature}'",
             quoted(&message)
         );
-        let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
-        let status = self.sh(1, &format!("{curl} {request}")).unwrap();
-        assert!(["200", "403", "404", "409"].contains(&&*status), "{status}");
-        status == "200"
+        self.sh(1, &format!("curl --noproxy '*' -s -o answer -w '%{{http_code}}' {options} {request}"))
     }
 
     /// Returns the status of the response to a request for the baker's key that nobody has signed.
@@ -204,6 +215,10 @@ impl Site {
         let curl = "curl --noproxy '*' -s -o answer -w '%{http_code}' --retry 20 --retry-delay 1";
         let request = format!("--json '{}' http://10.0.0.1:6732/keys/$BAKER", quoted(&message));
         self.sh(1, &format!("{curl} {request}")).unwrap()
+    }
+
+    pub(super) fn pid(&self, machine: u8) -> Pid {
+        socket_peercred(UnixStream::connect(self.path(machine, "data/admin.sock")).unwrap()).unwrap().pid
     }
 
     pub(super) fn kill(&self, machine: u8) {
@@ -231,7 +246,11 @@ fn serve(listener: &TcpListener, chain: &Chain) {
         );
         let is_asked = |path: &str| [' ', '?'].iter().any(|end| request.contains(&format!("/{path}{end}")));
         let answer = chain.iter().find(|(path, _)| is_asked(path));
-        let (status, body) = answer.map_or((500, "[]"), |(_, body)| (200, body));
+        let path = request.split([' ', '?']).nth(1).unwrap_or_default();
+        let (status, body) = match path.starts_with("/ping/") || access_list::allows(access_list::DEFAULT, path) {
+            true => answer.map_or((500, "[]"), |(_, body)| (200, body)),
+            false => (401, ""),
+        };
         write!(client, "HTTP/1.0 {status} \r\n\r\n{body}").ok();
     }
 }

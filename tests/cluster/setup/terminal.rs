@@ -90,6 +90,11 @@ impl Terminal {
         assert_eq!(ended.wait().code(), Some(code), "{seen}");
     }
 
+    /// Returns the parent of the command.
+    pub(super) fn id(&self) -> u32 {
+        self.script.id()
+    }
+
     pub(super) fn press_ctrl_c(mut self) {
         self.script.stdin.as_ref().unwrap().write_all(&[3]).unwrap();
         assert!(!self.wait().success());

@@ -82,7 +82,7 @@ fn a_person_can_choose_unsigned_requests() {
     let asking = SCRIPT.replace("--authorized-key $CLIENT_KEY --yes", "");
     let answers = "... [later]: «» ... Its public key (edpk...): «Hash: $CLIENT_HASH»
           public key does not start with ...
-          Paste the line that begins with \"Public Key\". Type none to let everybody ask.
+          Paste what that command has printed. Type none to let everybody ask.
         Its public key (edpk...): «Public Key: edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav»
           $BAKER is a key of your baker. Create another one to sign its requests.
         Its public key (edpk...): «none»

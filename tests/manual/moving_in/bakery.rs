@@ -1,6 +1,8 @@
 //! A baker's machine with real users, systemd and HAProxy, a node of Quorate, and stand-ins for octez.
 
+use std::fs;
 use std::ops::Deref;
+use std::path::Path;
 
 use serde_json::{Value, json};
 use tezos::SecretKey;
@@ -19,16 +21,6 @@ password_file = "/etc/quorate/password"
 "#;
 
 const INSTALL: &str = r#"
-for user in tezos:/var tzsigner:/var alice:/home; do
-	name=${user%:*} home=${user#*:}/${user%:*}
-	mkdir -p $home
-	useradd --home-dir $home --no-create-home $name
-	chown -R $name: $home
-	chmod -R go= $home
-done
-for name in client baker signer node; do install /octez.py /usr/bin/octez-$name; done
-install -d -m 777 /chain
-echo 500 >/chain/level
 install -d -o quorate -g quorate -m 700 /volumes/quorate
 echo secret >/etc/quorate/password
 chown quorate /etc/quorate/password
@@ -43,6 +35,9 @@ sleep() {
 }
 "#;
 
+/// Waits until the old signer has opened its port.
+const LISTENS: &str = "timeout 30 sh -c 'until ss -ltn | grep -q 127.0.0.1:[67]732; do sleep 0.1; done'";
+
 pub(super) struct Bakery(Machine);
 
 impl Deref for Bakery {
@@ -56,10 +51,11 @@ impl Deref for Bakery {
 impl Bakery {
     pub(super) fn new() -> Option<Self> {
         let machine = Machine::new(NODE)?;
-        machine.write("octez.py", include_str!("octez.py"));
+        for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez")).unwrap().flatten() {
+            let name = format!("opt/stand-ins/{}", file.file_name().display());
+            machine.write(&name, &fs::read_to_string(file.path()).unwrap());
+        }
         machine.write("shell", SHELL);
-        let haproxy = include_str!("../../../deploy/haproxy.cfg").replace("10.0.0.1", "127.0.0.2");
-        machine.write("etc/haproxy/haproxy.cfg", &haproxy.replace("10.0.0.", "127.0.1."));
         for (unit, setting) in [
             ("quorate", "ReadWritePaths=/volumes"),
             // Without a login, nothing else sets this.
@@ -68,52 +64,50 @@ impl Bakery {
             let file = format!("etc/systemd/system/{unit}.service.d/test.conf");
             machine.write(&file, &format!("[Service]\n{setting}\n"));
         }
-        let bakery = Self(machine);
-        bakery.service("etc/systemd/system", "octez-baker run", "User=tezos");
-        bakery.service("etc/systemd/system", "octez-node run", "User=tezos");
-        Some(bakery)
+        Some(Self(machine))
     }
 
     pub(super) fn service(&self, dir: &str, command: &str, user: &str) {
         let (name, _) = command.split_once(' ').unwrap();
         let unit = format!(
-            "[Service]\nType=notify\nRestart=always\n{user}\nExecStart={command}\n[Install]\nWantedBy=default.target\n"
+            "[Service]\nRestart=always\n{user}\nExecStart={command}\nExecStartPost={LISTENS}\n[Install]\nWantedBy=default.target\n"
         );
         self.0.write(&format!("{dir}/{name}.service"), &unit);
     }
 
     /// Writes a base directory of octez, with the name, key and value of each entry.
     pub(super) fn wallet(&self, dir: &str, keys: &[(&str, &SecretKey, String)]) {
-        let entries = keys.iter().map(|(name, key, value)| {
-            let hash = key.public_key().hash();
-            (json!({ "name": name, "value": value }), json!({ "name": name, "value": hash }))
-        });
-        let (secrets, hashes): (Vec<_>, Vec<_>) = entries.unzip();
-        for (file, entries) in [("secret_keys", secrets), ("public_key_hashs", hashes)] {
-            self.0.write(&format!("{dir}/{file}"), &format!("{:#}", Value::from(entries)));
+        for file in ["secret_keys", "public_keys", "public_key_hashs"] {
+            let entries = keys.iter().map(|(name, key, secret)| {
+                let value = match file {
+                    "secret_keys" => json!(secret),
+                    "public_keys" => json!({ "key": key.public_key() }),
+                    _ => json!(key.public_key().hash()),
+                };
+                json!({ "name": name, "value": value })
+            });
+            self.0.write(&format!("{dir}/{file}"), &format!("{:#}", Value::from_iter(entries)));
         }
     }
 
-    /// Starts a cluster without keys, and a baker with these keys.
-    pub(super) async fn start(&mut self, keys: &str) {
+    /// Starts a cluster without keys, and a baker with these keys. `way` is how octez is installed.
+    pub(super) async fn start(&mut self, way: &str, keys: &str) {
         self.0.boot("basic.target").await;
         self.0.run(INSTALL);
-        let member = self.0.run("quorate init");
-        self.0.run(&format!("echo {keys} >/chain/keys; systemctl start quorate octez-node octez-baker"));
+        let (member, baker) = (self.0.run("quorate init"), keys.split(' ').next().unwrap());
+        self.0.run(&format!(
+            "chmod +x /opt/stand-ins/*; /opt/stand-ins/install.sh {way} {baker}; echo {keys} >/chain/keys"
+        ));
+        self.paste(". /chain/way; systemctl start quorate $BAKER");
         self.0.quorate(&format!("cluster bootstrap --single {member}")).await;
         self.0.quorate("key check").await;
-    }
-
-    /// Starts the load balancer, and waits until it has found the node.
-    pub(super) fn start_haproxy(&self) {
-        self.paste("systemctl restart haproxy && curl -fsS --retry 5 127.0.0.1:6732/authorized_keys");
     }
 
     /// Lets the baker attest so many levels later. Returns the level, and who has signed.
     pub(super) fn attest(&self, later: i32) -> String {
         self.paste(&format!(
             "level=$(($(cat /chain/level) + {later})); echo $level >/chain/level
-            echo $level $(curl -s 127.0.0.1:9000/ || echo off) | tr -d '\"'"
+            echo $level $(curl -s --retry 20 --retry-delay 1 --retry-connrefused 127.0.0.1:9000/ || echo off) | tr -d '\"'"
         ))
     }
 }

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tezos::{ChainId, Curve, PublicKeyHash, Signature};
 use tokio::net::TcpListener;
 
+use crate::support::access_list;
 use crate::support::world::{CHAIN, PATIENCE};
 
 /// The levels in a cycle of Mainnet.
@@ -162,44 +163,52 @@ impl Facts {
     fn answer(&self, path: &str, query: &str) -> (u16, String) {
         let parts: Vec<&str> = path.split('/').skip(1).collect();
         let is_delegate = |key: &str| self.baker.is_some_and(|(own, _)| own.to_string() == key);
-        let value = match (self.fault, parts.as_slice()) {
+        // Who wants the rights listed replaces the access list, as the manual says.
+        let list = if self.rights.is_some() { include_str!("../../../docs/watching.md") } else { access_list::DEFAULT };
+        let (block, parts) = match parts.as_slice() {
+            ["ping", ..] => ("", parts.as_slice()),
+            _ if !access_list::allows(list, path) => return (401, String::new()),
+            ["chains", "main", "blocks", block, rest @ ..] => (*block, rest),
+            ["chains", "main", rest @ ..] => ("", rest),
+            _ => return (404, String::new()),
+        };
+        let value = match (self.fault, parts) {
             (_, ["ping", "refused"]) => return (404, String::new()),
             (_, ["ping", _]) => return (200, self.pong.to_owned()),
             (Fault::Restarts, _) => return (503, String::new()),
             (Fault::Floods, _) => json!({ "validated": ["0".repeat(10_000_000)] }),
             (Fault::NoJson, _) => return (200, "<html>".to_owned()),
-            (_, [.., "header"]) => self.header(),
-            (_, [.., "is_bootstrapped"]) => json!({ "bootstrapped": true, "sync_state": "synced" }),
-            (_, [.., "pending_operations"]) => self.pending(query),
-            (_, [.., "current_level"]) => json!({
+            (_, ["header"]) => self.header(),
+            (_, ["is_bootstrapped"]) => json!({ "bootstrapped": true, "sync_state": "synced" }),
+            (_, ["mempool", "pending_operations"]) => self.pending(query),
+            (_, ["helpers", "current_level"]) => json!({
                 "level": self.level, "level_position": self.level, "cycle": self.level / CYCLE,
                 "cycle_position": self.level % CYCLE, "expected_commitment": false,
             }),
-            (_, [.., key, "participation"]) if is_delegate(key) => json!({
+            (_, ["context", "delegates", key, "participation"]) if is_delegate(key) => json!({
                 "expected_cycle_activity": 100_800, "minimal_cycle_activity": 67_200,
                 "missed_slots": self.missed * 7, "missed_levels": self.missed,
                 "remaining_allowed_missed_slots": 33_579, "expected_attesting_rewards": "5000000",
             }),
-            (_, [.., key, "denunciations"]) if is_delegate(key) => {
+            (_, ["context", "delegates", key, "denunciations"]) if is_delegate(key) => {
                 vec![json!({ "misbehaviour": { "kind": "block" } }); self.denunciations].into()
             }
-            (_, [.., key, "deactivated"]) if is_delegate(key) => self.is_deactivated.into(),
-            (_, [.., "consensus_key"]) if let Some((active, pending)) = self.keys => {
+            (_, ["context", "delegates", key, "deactivated"]) if is_delegate(key) => self.is_deactivated.into(),
+            (_, ["context", "delegates", _, "consensus_key"]) if let Some((active, pending)) = self.keys => {
                 let pendings = Vec::from_iter(pending.map(|key| json!({ "cycle": 9, "pkh": key })));
                 json!({ "active": { "pkh": active }, "pendings": pendings })
             }
-            (_, [.., "votes", "current_period"]) => {
+            (_, ["votes", "current_period"]) => {
                 let kind = if self.adoption.is_some() { "adoption" } else { "proposal" };
                 json!({ "voting_period": { "index": 180, "kind": kind, "start_position": 0 }, "position": 7, "remaining": 14 * CYCLE })
             }
-            (_, [.., "votes", "current_proposal"]) => json!(self.adoption),
-            (_, [.., "operations", "0"]) if self.has_empty_blocks => json!([]),
-            (_, [.., "baking_rights"]) => match &self.rights {
-                Some(levels) => levels.iter().map(|level| json!({ "level": level })).collect(),
-                None => return (401, String::new()),
-            },
-            (_, [.., level, "metadata"]) => {
-                let is_made = self.made.contains(&level.parse().unwrap());
+            (_, ["votes", "current_proposal"]) => json!(self.adoption),
+            (_, ["operations", "0"]) if self.has_empty_blocks => json!([]),
+            (_, ["helpers", "baking_rights"]) => {
+                self.rights.iter().flatten().map(|level| json!({ "level": level })).collect()
+            }
+            (_, ["metadata"]) => {
+                let is_made = self.made.contains(&block.parse().unwrap());
                 let key = self
                     .baker
                     .filter(|_| is_made)
@@ -207,7 +216,7 @@ impl Facts {
                     .unwrap_or_else(|| "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned());
                 json!({ "baker_consensus_key": key, "balance_updates": "0".repeat(3000) })
             }
-            (_, [.., "operations", "0"]) => {
+            (_, ["operations", "0"]) => {
                 let (delegate, key) = self.baker.unzip();
                 let committee = json!([{ "delegate": delegate, "consensus_pkh": key }]);
                 json!([{ "contents": [{ "metadata": { "committee": committee } }] }])

@@ -1,22 +1,17 @@
 //! The problems that the node knows, and what only a command can find out about the cluster.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
-use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
-use node::peers::invitation::firewall;
-use status::words::capital;
-use status::{Code, Cost, Problem, Status, needed_keys};
+use status::words::{and, capital, duration};
+use status::{Code, Cost, NodeReport, Status, needed_keys};
 use tezos::{ChainId, PublicKeyHash};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::findings::{Findings, found};
+use super::wallets::old_signers;
 use crate::commands::key::old_signer;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
+use crate::local::octez::Program;
 
 pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &Status) -> Result<(), ExitError> {
     let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());
@@ -53,10 +48,18 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
         }
         let old = old_signer::check_off(&[], &enabled, &reports).await.err();
         let old = old.and_then(|error| Some(found(Cost::Stake, error.what.lines().next()?)));
-        findings.add("no other signer answers on this machine", old);
-        // Nodes that were set up by hand may each have other ports.
-        if config.baker.is_some() && problems.iter().all(|it| !matches!(it.code, Code::NewAddress | Code::LinkCut)) {
-            findings.add("the ports of the other nodes are open", closed_ports(&config, status).await);
+        let old = old
+            .or_else(|| old_signers(&Program::find(machine.is_service()), &enabled).next().map(|(_, problem)| problem));
+        findings
+            .add("no signer at the usual ports of this machine, in its processes or in its units has your keys", old);
+        if status.nodes.len() > 1 {
+            findings.notes.push(drills(status));
+            problems.extend(status.nodes.iter().filter(|node| node.drill_failed).map(|NodeReport { name, .. }| {
+                let next =
+                    format!("Run `quorate check` on the machine of your baker. When that finds nothing, run on {name}");
+                found(Cost::Later, format!("The last drill of {name} has failed, so your baker may stop without it"))
+                    .run(next, "quorate drill")
+            }));
         }
     }
     let (hints, problems): (Vec<_>, Vec<_>) = problems.into_iter().partition(|it| it.cost == Cost::Nothing);
@@ -68,17 +71,12 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     Ok(())
 }
 
-async fn closed_ports(config: &Config, status: &Status) -> Vec<Problem> {
-    let others = status.nodes.iter().filter(|node| node.answers() && status.me != Some(node.id));
-    let ports =
-        others.flat_map(|node| [config.signer.listen, config.ops_listen].map(|own| (&node.address, own.port())));
-    let tried = ports.map(async |(to, port)| {
-        let error =
-            async { timeout(Duration::from_secs(3), TcpStream::connect((to.bare_host(), port))).await? }.await.err()?;
-        let next = firewall("this machine", &config.peers_address, (to, port), &error.to_string());
-        Some(found(Cost::Later, "Your baker may be locked out too").next(next))
-    });
-    join_all(tried).await.into_iter().flatten().collect()
+/// Says when each node has last passed a drill.
+fn drills(status: &Status) -> String {
+    let age =
+        |node: &NodeReport| node.drill_age_s.map_or_else(|| "never".to_owned(), |it| format!("{} ago", duration(it)));
+    let all = and(status.nodes.iter().map(|node| format!("{} {}", node.name, age(node))));
+    format!("Last passed `quorate drill`: {all}.")
 }
 
 /// Looks for an attestation above the high watermarks (R24). These are read after the chain, and confirmed by a

@@ -7,21 +7,23 @@ use status::{Code, Cost, Problem, numbered};
 use crate::local::output::line;
 
 /// Creates a problem that only this command can see.
-pub(super) fn found(cost: Cost, what: impl Into<String>) -> Problem {
+pub(in crate::commands) fn found(cost: Cost, what: impl Into<String>) -> Problem {
     Problem::new(Code::Other, cost, what)
 }
 
 #[derive(Default)]
-pub(super) struct Findings {
+pub(in crate::commands) struct Findings {
     /// The first line.
-    pub(super) title: Option<String>,
+    pub(in crate::commands) title: Option<String>,
+    /// Lines that are neither good nor bad.
+    pub(in crate::commands) notes: Vec<String>,
     problems: Vec<Problem>,
     fine: Vec<&'static str>,
 }
 
 impl Findings {
     /// Notes the problems of one thing. If there are none, `fine` is true of it.
-    pub(super) fn add(&mut self, fine: &'static str, problems: impl IntoIterator<Item = Problem>) {
+    pub(in crate::commands) fn add(&mut self, fine: &'static str, problems: impl IntoIterator<Item = Problem>) {
         let before = self.problems.len();
         self.problems.extend(problems);
         if self.problems.len() == before {
@@ -30,7 +32,7 @@ impl Findings {
     }
 
     /// Prints them. A problem is an error, which has nothing more to say.
-    pub(super) fn print(mut self, all: bool) -> Result<(), ExitError> {
+    pub(in crate::commands) fn print(mut self, all: bool) -> Result<(), ExitError> {
         self.problems.sort_by_key(|problem| (problem.cost, problem.code));
         let title = self.title.map(|title| format!("{title}\n\n")).unwrap_or_default();
         let other = if self.problems.is_empty() { "" } else { " other" };
@@ -38,7 +40,8 @@ impl Findings {
             count @ 2.. if !all => format!("{count}{other} things are fine. `quorate check --all` lists them."),
             _ => self.fine.iter().map(|fine| format!("fine: {fine}")).collect::<Vec<_>>().join("\n"),
         };
-        line(without_secrets(&format!("{title}{}{fine}", numbered(&self.problems))).trim_end());
+        let notes = self.notes.iter().map(|note| format!("{note}\n")).collect::<Vec<_>>().concat();
+        line(without_secrets(&format!("{title}{}{notes}{fine}", numbered(&self.problems))).trim_end());
         self.problems.iter().all(|it| it.cost == Cost::Nothing).then_some(()).ok_or_else(|| ExitError::failed(""))
     }
 }

@@ -1,10 +1,8 @@
 //! The checks of this machine. They need no running node.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::exit::ExitError;
@@ -12,8 +10,6 @@ use node::keys::{Keyring, credential};
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
 use status::{Cost, Problem, Status};
-use tezos::PublicKeyHash;
-use tezos::printed::shell;
 
 use super::findings::{Findings, found};
 use crate::local::machine::{Machine, NEVER_RETURNS, run, systemctl};
@@ -50,22 +46,9 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<S
 
 /// Says what to do with a machine whose node was removed from its cluster.
 fn retired(config: &Config) -> Option<Problem> {
-    let dirs = config.keystores.iter().filter_map(KeystoreConfig::dir);
-    let paths = dirs.flat_map(fs::read_dir).flatten().flatten().map(|file| file.path());
-    // `shred` follows a link.
-    let paths = paths.filter(|path| !path.is_symlink());
-    let is_key =
-        |path: &PathBuf| path.file_stem().and_then(|name| name.to_str()?.parse::<PublicKeyHash>().ok()).is_some();
-    let files: Vec<_> = paths.filter(is_key).map(shell).collect();
     let problem = found(Cost::Now, "This node was removed from its cluster, and can never return");
-    (DataDir::cluster_at(&config.data_dir)? == ClusterState::Removed).then(|| match files.is_empty() {
-        true => problem.next("Leave it off. It has no key files."),
-        false => problem.run(
-            "It may have the only copy of these keys. On a node that works, `quorate key check` must succeed, and\n\
-             `quorate key list` must show each of them as enabled. Only then, erase them on this machine, not on that node",
-            format!("shred -u {}", files.join(" ")),
-        ),
-    })
+    let next = "To delete it and its secret keys from this machine, run";
+    (DataDir::cluster_at(&config.data_dir)? == ClusterState::Removed).then(|| problem.run(next, "quorate erase"))
 }
 
 /// Finds out why the node does not answer. Unless it `is_set_up` correctly, that may be why it has ended.
@@ -145,12 +128,4 @@ fn service(findings: &mut Findings) {
         })
     });
     findings.add("the service has enough memory and files", low);
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut signers = processes.filter_map(|process| {
-        let name = fs::read_to_string(process.path().join("comm")).ok()?;
-        let name = ["octez-signer", "tezos-signer", "signatory"].into_iter().find(|signer| *signer == name.trim())?;
-        let problem = found(Cost::Stake, format!("{name} runs on this machine"));
-        Some(problem.run("If it signs with your key, you get slashed. Run", format!("systemctl disable --now {name}")))
-    });
-    findings.add("no other signer runs on this machine", signers.next());
 }

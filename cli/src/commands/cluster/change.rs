@@ -66,9 +66,16 @@ pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: boo
     })
 }
 
+pub(super) fn show_connect(config: &Config) {
+    if config.signer.tls.is_none() {
+        output::line(&format!("to give your baker these nodes, run on its machine: {}", config.connect_command()));
+    }
+}
+
 /// Prints what is still to do after a change. `status` is the last one.
 async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<(), ExitError> {
     load_balancers::lines(config, &status.hosts()).iter().for_each(|line| output::line(line));
+    show_connect(config);
     let own = status.nodes.iter().find(|node| status.me == Some(node.id));
     if own.is_none_or(|own| !own.votes) {
         output::line("this node was removed and has stopped");

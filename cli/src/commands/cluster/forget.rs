@@ -10,13 +10,17 @@ use rules::lost_cluster::{LostCluster, LostNode, Orders};
 use rules::member::Member;
 use rules::names::Address;
 use status::OldNode;
+use status::words::and;
 
 use crate::local::{output, with_node};
 
-pub(super) fn run(file: &Path, address: &Address, yes: bool) -> Result<(), ExitError> {
+/// Without an address, it forgets all.
+pub(super) fn run(file: &Path, address: Option<&Address>, yes: bool) -> Result<(), ExitError> {
     with_node(file, async |node| {
         let old_nodes = node.status().await?.facts.old_nodes;
-        let (gone, others): (Vec<_>, Vec<_>) = old_nodes.into_iter().partition(|node| node.address == *address);
+        let (gone, others): (Vec<_>, Vec<_>) =
+            old_nodes.into_iter().partition(|node| address.is_none_or(|it| node.address == *it));
+        let address = address.map_or_else(|| and(gone.iter().map(|node| &node.address)), Address::to_string);
         if gone.is_empty() {
             let others: Vec<_> = others.into_iter().map(|node| node.address.to_string()).collect();
             let what = match others.is_empty() {
@@ -27,7 +31,7 @@ pub(super) fn run(file: &Path, address: &Address, yes: bool) -> Result<(), ExitE
             };
             return Err(ExitError::failed(what));
         }
-        if let Some(reason) = gone.iter().find_map(|node| node.runs.as_ref()) {
+        if let Some((address, reason)) = gone.iter().find_map(|node| Some((&node.address, node.runs.as_ref()?))) {
             return Err(ExitError::failed(format!(
                 "the node at {address} runs ({reason}); switch it off and erase its disk first"
             )));

@@ -118,6 +118,7 @@ impl Args {
             output::line(&format!("enrolled: {line}"));
         }
         show_old_nodes(&node.status().await?);
+        super::change::show_connect(config);
         Ok(())
     }
 
@@ -140,9 +141,20 @@ pub(in crate::commands) fn read(files: &[PathBuf]) -> Result<OldCluster, ExitErr
     OldCluster::new(read_each(files)?)
 }
 
-/// Reads backups, without combining them.
+/// Reads backups and directories of them, without combining them.
 pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkExport>, ExitError> {
-    let exports = files.iter().map(|file| {
+    let mut all = Vec::new();
+    for path in files {
+        let inside = std::fs::read_dir(path).map(|dir| dir.flatten().map(|file| file.path()));
+        match inside.map(|it| Vec::from_iter(it.filter(|file| file.extension().is_some_and(|it| it == "json")))) {
+            Ok(found) if found.is_empty() => {
+                return Err(ExitError::failed(format!("{} has no backup", path.display())));
+            }
+            Ok(found) => all.extend(std::collections::BTreeSet::from_iter(found)),
+            Err(_file) => all.push(path.clone()),
+        }
+    }
+    let exports = all.iter().map(|file| {
         let failed = |what: String| ExitError::failed(format!("{}: {what}", file.display()));
         let SignerFile { name, text, .. } = SignerFile::read(file).map_err(ExitError::failed)?;
         let export: WatermarkExport = serde_json::from_str(&text).map_err(|error| {

@@ -10,6 +10,7 @@ use tezos::{ChainId, PublicKey, PublicKeyHash};
 
 use super::talk::{self, remark};
 use crate::commands::args::key_hash;
+use crate::local::octez::Program;
 use crate::local::output::note;
 use crate::local::wallets::Wallet;
 
@@ -27,7 +28,9 @@ pub(super) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>,
         let found = OctezNode::find(given).await;
         return found.map(Some).map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
     }
-    let others = Wallet::all().into_iter().filter_map(|wallet| wallet.endpoint());
+    let programs = Program::all();
+    let others = programs.iter().filter(|it| it.is_baker).filter_map(|it| it.option(["--endpoint", "-E"]));
+    let others = Vec::from_iter(others.chain(Wallet::all(&programs).iter().filter_map(Wallet::endpoint)));
     for address in ["127.0.0.1".to_owned()].into_iter().chain(others) {
         if let Ok(node) = OctezNode::find(&address).await
             && node.head().await.is_ok()
@@ -77,7 +80,7 @@ impl Baker {
             note(&format!("Your baker is {address}."));
             return check(&address.to_string()).await;
         }
-        let default = default.or_else(|| Wallet::all().iter().find_map(Wallet::baker));
+        let default = default.or_else(|| Wallet::here().iter().find_map(Wallet::baker));
         talk::ask("Address of your baker (tz...)", default.map(|key| key.to_string()), "--baker tz...", check).await
     }
 

@@ -10,16 +10,20 @@ use status::Status;
 use tokio::time::{Instant, sleep};
 
 use super::keys;
+use super::next_steps::show_baker;
 use super::talk::{self, ADDING, number};
 use crate::commands::cluster::change::check_responding;
-use crate::local::AdminClient;
 use crate::local::machine::{Machine, PAUSE};
 use crate::local::output::{self, note};
-use status::words::and;
+use crate::local::{AdminClient, terminal};
+use status::words::{allow_peer, and};
 
 /// How long a line is valid, in seconds. That of a script needs no further yes.
 const VALID_S: u64 = 24 * 3600;
 const VALID_CONFIRMED_S: u64 = 3600;
+
+/// New nodes are usually added within this time.
+const SLOW: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default, clap::Args)]
 pub(in crate::commands) struct Invite {
@@ -75,6 +79,9 @@ impl Invite {
             if self.yes {
                 output::line(&line);
                 note("\nFor one hour, this line is worth as much as your secret key.");
+                if command == "invite" {
+                    show_baker(machine, "When it is used,", "")?;
+                }
                 return Ok(None);
             }
             note(&format!("    {line}\n"));
@@ -83,6 +90,8 @@ impl Invite {
                 _ => format!("Waiting for them. You may press Ctrl-C: `quorate {command}` continues here.\n"),
             });
             let all_here = wait_for_guests(&node, &invitation.code).await?;
+            // What was typed meanwhile is no answer.
+            terminal::discard_input();
             confirm(machine, &status, all_here, command).await?;
         } else {
             let guests = and(invitation.guests.iter().map(|guest| guest.describe()));
@@ -170,9 +179,16 @@ fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
 /// Waits until the node has added its confirmed guests, and sent their keys.
 pub(super) async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, ExitError> {
     let node = machine.node()?;
-    let start = Instant::now();
+    let (start, mut is_slow) = (Instant::now(), false);
     while start.elapsed() < ADDING {
         let now = current(&node, code).await?;
+        if start.elapsed() > SLOW && now.finished.is_none() && !std::mem::replace(&mut is_slow, true) {
+            let rules = now.guests.iter().map(|it| format!("\n    {}", allow_peer(&it.member.address)));
+            note(&format!(
+                "This takes long. If your nodes have firewalls, run on each:\n{}\n",
+                rules.collect::<String>()
+            ));
+        }
         if now.finished.is_some() {
             machine.back_up(); // a recovery needs the new members
             return Ok(now);
@@ -240,7 +256,7 @@ pub(super) fn show_update(machine: &Machine, addresses: &str) -> Result<(), Exit
     let config = machine.config()?;
     note(&format!("\nThe load balancer of your baker does not know {addresses}."));
     note(&match config.signer.tls {
-        None => format!("On its machine, run:\n\n    {}", config.update_balancer().join("\n    ")),
+        None => format!("On its machine, run:\n\n    {}", config.connect_command()),
         Some(_) => "Change its configuration.".to_owned(),
     });
     Ok(())

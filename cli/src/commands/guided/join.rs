@@ -23,6 +23,7 @@ use super::place::{self, Place};
 use super::talk::{self, ADDING};
 use super::{old_node, secrets, settings};
 use crate::local::machine::Machine;
+use crate::local::network::address_towards;
 use crate::local::output::note;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,6 +68,12 @@ impl Join {
             let config = machine.config()?;
             (config.peers_address, config.peers_listen, self.place.name.clone().or(config.name))
         } else {
+            if host.ip() == Some(address) && host.port() == PEERS_PORT {
+                return Err(ExitError::failed(format!(
+                    "{address} is an address of this machine, so it cannot lead to the first one. There, run\n\
+                     `quorate setup --address IP`, with an address that this machine can reach."
+                )));
+            }
             place::check_address(address)?;
             let listen = SocketAddr::new(address, PEERS_PORT);
             (listen.into(), listen, self.place.wish())
@@ -96,7 +103,7 @@ impl Join {
 
     /// Returns the address of this machine on the way to the inviting node.
     async fn own_address(&self, host: &Address) -> Result<IpAddr, ExitError> {
-        let own = lookup_host(&**host).await.ok().and_then(|mut all| all.find_map(place::address_towards));
+        let own = lookup_host(&**host).await.ok().and_then(|mut all| all.find_map(address_towards));
         let no_way =
             format!("this machine finds no way to {}. Copy the line again, and check the network.", host.short());
         own.map(|own| self.place.address.unwrap_or(own)).ok_or_else(|| ExitError::failed(no_way))

@@ -13,6 +13,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use tokio::time::sleep;
 
 use super::baker::{self, Baker, other_signer};
+use super::next_steps::show_baker;
 use super::secrets::Secrets;
 use super::talk::{self, number};
 use super::{recover, requests};
@@ -20,7 +21,9 @@ use crate::commands::args::{item, key_hash};
 use crate::commands::key::check::print_missing;
 use crate::commands::key::silence::MARGIN;
 use crate::local::machine::{Machine, run};
+use crate::local::octez::Program;
 use crate::local::output::note;
+use crate::local::terminal;
 use crate::local::wallets::Wallet;
 use status::words::and;
 
@@ -37,7 +40,7 @@ pub(in crate::commands) struct Add {
     pub(super) baker: Option<PublicKeyHash>,
     #[command(flatten)]
     pub(super) secrets: Secrets,
-    /// Public key with which your baker signs its requests; create it there with `octez-client gen keys`. With `none`,
+    /// Public key with which your baker signs its requests; create it there with `quorate connect --request-key`. With `none`,
     /// everybody may ask for signatures. May be repeated. Default: those of octez-signer on this machine, or of the
     /// enrolled keys, or a question (in a script: `none`)
     #[arg(long, value_name = "PUBLIC_KEY", value_parser = item::<PublicKey>)]
@@ -64,20 +67,19 @@ impl Add {
         let mut baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
         baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
         self.check_rivals(machine, &baker.hashes()).await?;
-        self.secrets.store(machine, &mut baker).await?;
+        self.secrets.store(machine, &mut baker, &[]).await?;
         if baker.keys.is_empty() {
             note("There is no key to add. `quorate key list` shows the enrolled ones.");
             return send(machine, &[], self.yes).await;
         }
-        baker.authorized = requests::authorized(machine, &chain, &baker, (&self.authorized_key, self.yes)).await?;
+        baker.authorized = requests::authorized(machine, &baker, (&self.authorized_key, self.yes)).await?;
         if !self.is_free(&chain, &baker).await? {
             self.wait_until_free("", &chain, &baker).await?;
         }
         self.enroll(machine, &chain, &baker).await?;
         let sent = send(machine, &[], self.yes).await;
-        note("\nNow, as the user of your baker, before you restart it:\n");
-        let keys = baker.keys.iter().map(|key| (key.hash, None));
-        show_imports(keys);
+        let keys = baker.keys.iter().map(|key| format!(" --key {}", key.hash));
+        show_baker(machine, "Now", &keys.collect::<Vec<_>>().concat())?;
         sent
     }
 
@@ -123,12 +125,26 @@ impl Add {
     }
 
     pub(super) async fn wait_until_free(&self, ready: &str, chain: &OctezNode, baker: &Baker) -> Result<(), ExitError> {
+        let has_key = |program: &Program| {
+            let aliases = program.wallet.clone().and_then(|dir| Wallet(dir).aliases()).unwrap_or_default();
+            (program.pid.is_some() || program.is_enabled) && aliases.iter().any(|it| baker.hashes().contains(&it.key))
+        };
+        let mut here = Vec::from_iter(Program::all().into_iter().filter(has_key).map(|it| (!it.is_baker, it.stop())));
+        here.sort();
+        here.dedup();
+        let how = match here.is_empty() {
+            true => " This shows how, on their machine:\n    quorate connect --show".to_owned(),
+            false => here.iter().map(|(_, line)| format!("\n    {}", line.text())).collect::<Vec<_>>().concat(),
+        };
         note(&format!(
-            "\n{ready}Now stop your baker, then the old signer for good:\n    systemctl disable --now octez-signer\n\
+            "\n{ready}Now stop your baker, then the old signer for good.{how}\n\
              Waiting until the chain shows no signature for a minute..."
         ));
         while other_signer(chain, &baker.hashes(), self.yes).await?.is_some() {
             sleep(Duration::from_secs(2)).await;
+        }
+        if !self.yes && !talk::is_script() {
+            terminal::discard_input();
         }
         talk::require(
             IS_OFF,
@@ -196,15 +212,6 @@ pub(super) async fn show_first_level(
     }
     machine.back_up();
     machine.status().await.map(drop)
-}
-
-/// Prints the commands that give a wallet the addresses of keys. One without a usual name is called by its hash.
-pub(super) fn show_imports(keys: impl IntoIterator<Item = (PublicKeyHash, Option<&'static str>)>) {
-    for (key, usual) in keys {
-        let known = Wallet::all().iter().find_map(|wallet| wallet.name_of(key)).map(tezos::printed::shell);
-        let name = known.or_else(|| usual.map(str::to_owned)).unwrap_or_else(|| format!("key-{:.8}", key.to_string()));
-        note(&format!("    octez-client import secret key {name} \\\n      http://127.0.0.1:6732/{key} --force"));
-    }
 }
 
 /// Gives the other nodes the enabled keys that they lack. Asks first, unless the operator has `confirmed` these nodes.

@@ -1,7 +1,6 @@
 //! Says what to do on the machine of the baker, once the cluster signs.
 
 use node::exit::ExitError;
-use rules::state::KeyRole;
 
 use super::{invite, keys};
 use crate::local::machine::Machine;
@@ -18,27 +17,15 @@ pub(super) async fn show_ready(machine: &Machine, count: &str) -> Result<(), Exi
     invite::show_summary(machine).await
 }
 
-pub(super) async fn show_baker(machine: &Machine, when: &str) -> Result<(), ExitError> {
-    let (config, (keys, roles)) = (machine.config()?, keys::enabled(machine).await?);
-    if config.signer.tls.is_some() {
-        note(&format!("\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."));
-        return Ok(());
-    }
-    let update = config.update_balancer().join("\n    ");
-    note(&format!(
-        "\n{when} connect your baker. On its machine, as root:\n\n    apt-get install -y haproxy\n    {update}\n"
-    ));
-    if !keys.is_empty() {
-        note("and as the user of your baker, before you start it:\n");
-    }
-    let names = roles.iter().map(|role| {
-        let name = match role {
-            KeyRole::Baker => "baker",
-            KeyRole::Consensus => "consensus",
-            KeyRole::Companion => "companion",
-        };
-        (roles.iter().filter(|other| *other == role).count() == 1).then_some(name)
+/// Shows the line for the baker's machine, with these options.
+pub(super) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result<(), ExitError> {
+    let config = machine.config()?;
+    note(&match config.signer.tls {
+        Some(_) => format!("\n{when} connect your baker, as /usr/share/doc/quorate/by-hand.md says."),
+        None => format!(
+            "\n{when} connect your baker. On its machine, as root:\n\n    {}{options}",
+            config.connect_command()
+        ),
     });
-    keys::show_imports(keys.into_iter().zip(names));
     Ok(())
 }

@@ -1,17 +1,17 @@
 //! Finds the name and the address of this machine.
 
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
-use std::process::Command;
+use std::net::{IpAddr, TcpListener};
 
+use node::config::OPS_PORT;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::names::{Address, NodeName, PEERS_PORT};
 
 use super::talk;
-use crate::local::machine::run;
+use crate::local::network::{address_towards, is_own, is_private, private_addresses};
 
 /// The ports for other nodes, for the baker and for the browser.
-pub(super) const PORTS: [u16; 3] = [PEERS_PORT, 6732, 7201];
+pub(super) const PORTS: [u16; 3] = [PEERS_PORT, 6732, OPS_PORT];
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Place {
@@ -64,36 +64,6 @@ fn own_address(text: &str) -> Result<IpAddr, ExitError> {
     }
     let own = address.ip().filter(|ip| is_own(*ip) && address.is_specific());
     own.ok_or_else(|| ExitError::failed("this is no IP address of this machine; `hostname -I` lists them"))
-}
-
-pub(super) fn is_own(address: IpAddr) -> bool {
-    UdpSocket::bind((address, 0)).is_ok()
-}
-
-/// Returns the address that this machine uses to reach another one. Nothing is sent.
-pub(super) fn address_towards(other: SocketAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(if other.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-    socket.connect(other).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
-}
-
-fn private_addresses() -> Vec<IpAddr> {
-    let all = run(Command::new("hostname").arg("-I")).unwrap_or_default();
-    let all = all.split_whitespace().filter_map(|address| address.parse().ok());
-    all.filter(|address| is_private(*address)).collect()
-}
-
-/// Returns whether the internet has no route to an address. Tailscale uses 100.64.0.0/10.
-pub(super) fn is_private(address: IpAddr) -> bool {
-    match address {
-        _ if address.is_loopback() => true,
-        IpAddr::V4(v4) => {
-            v4.is_private()
-                || v4.is_link_local()
-                || v4.is_documentation()
-                || matches!(v4.octets(), [100, 64..128, ..] | [198, 18..20, ..])
-        }
-        IpAddr::V6(v6) => v6.is_unique_local(),
-    }
 }
 
 pub(super) fn public() -> ExitError {

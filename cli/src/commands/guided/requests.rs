@@ -1,8 +1,7 @@
 //! Finds the keys that must sign the requests of a baker, or asks for one.
 
 use node::exit::ExitError;
-use node::octez_node::OctezNode;
-use tezos::{ChainId, PublicKey};
+use tezos::PublicKey;
 
 use super::baker::Baker;
 use super::talk;
@@ -23,7 +22,6 @@ fn of_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
 /// versions name none, so they only get a warning.
 pub(super) async fn authorized(
     machine: &Machine,
-    chain: &OctezNode,
     baker: &Baker,
     (given, yes): (&[Option<PublicKey>], bool),
 ) -> Result<Vec<PublicKey>, ExitError> {
@@ -33,11 +31,13 @@ pub(super) async fn authorized(
     if let Some(shared) = baker.keys.iter().find(|key| given.is_empty() && reports.is_shared(key.hash)) {
         keys = reports.bakers_of(shared.hash).to_vec();
     } else if given.is_empty() {
-        let has_key = |wallet: &&Wallet| baker.keys.iter().any(|key| wallet.name_of(key.hash).is_some());
-        keys.extend(Wallet::all().iter().filter(has_key).filter_map(of_wallet).flatten());
+        let has_key = |wallet: &&Wallet| {
+            baker.keys.iter().any(|key| wallet.aliases().iter().flatten().any(|it| it.key == key.hash))
+        };
+        keys.extend(Wallet::here().iter().filter(has_key).filter_map(of_wallet).flatten());
         let mut policies = reports.keys.into_iter().filter_map(|key| key.enrolled).peekable();
         if may_ask && keys.is_empty() && policies.peek().is_none() {
-            keys.extend(ask(chain, baker).await?);
+            keys.extend(ask(baker).await?);
         }
         keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys));
         keys.sort_by_key(PublicKey::hash);
@@ -52,20 +52,13 @@ pub(super) async fn authorized(
 }
 
 /// The secret key is made on the baker's machine, so that no node ever has it.
-async fn ask(chain: &OctezNode, baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
-    // octez encrypts new keys only on Mainnet, and knows this option only there. A baker cannot type a password.
-    let option = match chain.head().await? {
-        (ChainId::MAINNET, _) => " --unencrypted",
-        _ => "",
-    };
-    note(&format!(
+async fn ask(baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
+    note(
         "\nYour baker signs its requests, so that nobody else gets signatures.\n\
-             On its machine, as its user, create a key for that:\n\n    \
-             octez-client gen keys quorate-requests{option}\n    \
-             octez-client show address quorate-requests\n"
-    ));
+         On its machine, install Quorate, and create a key for that:\n\n    quorate connect --request-key\n",
+    );
     let read = async |text: &str| {
-        let next = "Paste the line that begins with \"Public Key\". Type none to let everybody ask.";
+        let next = "Paste what that command has printed. Type none to let everybody ask.";
         let key = item(text).map_err(|what| ExitError::failed(format!("{what}.\n{next}")))?;
         key.iter().try_for_each(|key| check(key, baker))?;
         Ok(key)

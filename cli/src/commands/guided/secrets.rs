@@ -6,6 +6,7 @@ use node::exit::ExitError;
 use node::input::{self, WRITTEN_BYTES_MAX};
 use node::keys::delivery::tokens;
 use raft_store::disk;
+use status::BakerKey;
 use tezos::{PublicKeyHash, SecretKey};
 use toml::Value;
 use zeroize::Zeroizing;
@@ -14,7 +15,7 @@ use super::baker::Baker;
 use super::settings;
 use super::talk::{self, remark};
 use crate::commands::key::secret_input::SecretInput;
-use crate::commands::key::secret_text::{self, continues};
+use crate::commands::key::secret_text::continues;
 use crate::local::machine::{Machine, run_with};
 use crate::local::output;
 use crate::local::wallets::Wallet;
@@ -30,33 +31,47 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Stores the keys that this node lacks. One that is not active yet may be left out, and then leaves `baker`.
-    pub(super) async fn store(&self, machine: &Machine, baker: &mut Baker) -> Result<(), ExitError> {
+    /// Stores the keys that this node lacks. One that is not active yet may be left out, and then leaves `baker`. So
+    /// may the other keys of a `backup`.
+    pub(super) async fn store(
+        &self,
+        machine: &Machine,
+        baker: &mut Baker,
+        backup: &[PublicKeyHash],
+    ) -> Result<(), ExitError> {
         let texts = self.secret_key_file.iter().map(|path| {
             let path = if path.is_dir() { &path.join("secret_keys") } else { path };
             input::file(path, WRITTEN_BYTES_MAX).map_err(ExitError::failed)
         });
         let texts: Vec<_> = texts.collect::<Result<_, _>>()?;
-        let is_only = baker.hashes() == [baker.address];
-        for key in baker.keys.clone() {
-            let hash = key.hash;
+        let others = Vec::from_iter(backup.iter().filter(|key| !baker.hashes().contains(key)).map(|key| {
+            let without = format!("No node can sign with {key} until you run `quorate key import`.");
+            (*key, Some((format!("The backup also has {key}. Add its secret key now?"), without)))
+        }));
+        let is_only = baker.hashes() == [baker.address] && others.is_empty();
+        let own = Vec::from_iter(baker.keys.iter().map(|BakerKey { hash, pending, .. }| {
+            let without = format!("Before {hash} is active, run `quorate key add`.");
+            (*hash, pending.map(|_| (format!("{hash} is not active yet. Add it now?"), without)))
+        }));
+        for (hash, optional) in own.into_iter().chain(others) {
             if is_loaded(machine, hash).await? {
                 continue;
             }
             let found = texts.iter().map(|text| self.find(text, None, hash)).reduce(Result::or);
-            let later = format!("{hash} is not active yet. Add it now?");
             match found {
                 Some(Ok(secret)) => import(machine, &secret)?,
-                _ if key.pending.is_some() && (talk::is_script() || !talk::agrees(&later, false).await?) => {
-                    remark(&format!("Before {hash} is active, run `quorate key add`."));
+                _ if let Some((question, without)) = &optional
+                    && (talk::is_script() || !talk::agrees(question, false).await?) =>
+                {
+                    remark(without);
                     baker.keys.retain(|other| other.hash != hash);
                 }
-                Some(Err(error)) => {
+                Some(Err(error)) if optional.is_none() => {
                     return Err(ExitError::new(error.exit, format!("--secret-key-file: {error}")));
                 }
                 None if talk::is_script() => return Err(talk::missing("--secret-key-file FILE")),
-                None if is_only => self.ask(machine, hash, "Its secret key").await?,
-                None => self.ask(machine, hash, &format!("The secret key of {hash}")).await?,
+                _ if is_only => self.ask(machine, hash, "Its secret key").await?,
+                _ => self.ask(machine, hash, &format!("The secret key of {hash}")).await?,
             }
         }
         Ok(())
@@ -67,9 +82,8 @@ impl Secrets {
     }
 
     async fn ask(&self, machine: &Machine, key: PublicKeyHash, what: &str) -> Result<(), ExitError> {
-        for wallet in Wallet::all() {
-            if let (Some(name), Some(text)) = (wallet.name_of(key), wallet.text("secret_keys"))
-                && secret_text::has(&text, &name)
+        for wallet in Wallet::here() {
+            if let (Some(name), Some(text)) = (wallet.secret_of(key), wallet.text("secret_keys"))
                 && talk::agrees(&format!("{what} is in {}. Use it?", wallet.0.display()), false).await?
             {
                 match self.find(&text, Some(&name), key) {
@@ -123,6 +137,10 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
     while tokens(&machine.config()?).next().is_none() {
         let module = output::ask("PKCS#11 library of your HSM (or Enter for none): ")?;
         if module.is_empty() {
+            return Ok(false);
+        }
+        if input::check_not_secret(&module).is_err() {
+            remark("That is a secret key, and your screen shows it now. Clear that, and its history, afterwards.");
             return Ok(false);
         }
         let Some(module) = input::argument(&module).ok().filter(|path| path.is_absolute() && path.is_file()) else {

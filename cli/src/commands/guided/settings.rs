@@ -17,9 +17,10 @@ use tezos::PublicKeyHash;
 use toml::Value;
 use zeroize::Zeroizing;
 
-use super::place::{PORTS, Place, is_own, is_private, public};
+use super::place::{PORTS, Place, public};
 use super::talk;
 use crate::local::machine::Machine;
+use crate::local::network::{is_own, is_private};
 use crate::local::output::note;
 use crate::local::user::PACKAGE_DIR;
 

@@ -33,7 +33,7 @@ pub(in crate::commands) struct Setup {
     /// Create only the cluster: for new keys, or to move a key with its watermarks later
     #[arg(long, conflicts_with_all = ["secret_key_file", "backup", "authorized_key"])]
     no_key: bool,
-    /// Continue from backups of the watermarks, after all nodes are lost
+    /// Continue from backups of the watermarks, or a directory of them, after all nodes are lost
     #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
     backup: Vec<PathBuf>,
 }
@@ -79,7 +79,7 @@ impl Setup {
         let mut backups = self.backup.as_slice();
         if status.me.is_none() {
             machine.status_when(LISTENING, |status| !status.rivals.is_empty()).await?;
-        } else if !status.bootstrap_on.is_empty() {
+        } else if !status.bootstrap_on.is_empty() || status.is_stuck_joining() {
             return Err(ExitError::failed(status.not_baking.unwrap_or_default()));
         } else if status.may_fail.is_none() && status.nodes.len() > 1 {
             let chain = recover::leave(machine, &self.add, &status, backups).await?;
@@ -264,7 +264,8 @@ impl Setup {
         };
         baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
         add.check_rivals(machine, &baker.hashes()).await?;
-        add.secrets.store(machine, &mut baker).await?;
+        let others = old.as_ref().map(|old| old.enabled()).unwrap_or_default();
+        add.secrets.store(machine, &mut baker, &others).await?;
         if let Some(old) = old {
             let mut lost = old.enabled();
             lost.retain(|key| reports.enrolled(*key).is_none_or(|key| !key.enabled));
@@ -279,7 +280,7 @@ impl Setup {
             return Ok(None);
         }
         // Now, because the baker is stopped when the keys are enrolled.
-        baker.authorized = requests::authorized(machine, &chain, &baker, (&add.authorized_key, add.yes)).await?;
+        baker.authorized = requests::authorized(machine, &baker, (&add.authorized_key, add.yes)).await?;
         match add.is_free(&chain, &baker).await? {
             true => add.enroll(machine, &chain, &baker).await.map(|()| None),
             false => Ok(Some((chain, baker))),
@@ -301,7 +302,7 @@ impl Setup {
             let invite = Invite { yes, ..Invite::default() };
             used = invite.invite(machine, &command.join(" ")).await?;
             if used.is_none() {
-                return show_baker(machine, "When both have joined,").await;
+                return show_baker(machine, "When both have joined,", "");
             }
         }
         let status = machine.status().await?;
@@ -331,6 +332,6 @@ impl Setup {
         if sent.is_ok() {
             show_ready(machine, if others.len() == 2 { "three" } else { "five" }).await?;
         }
-        show_baker(machine, "Now").await.and(sent)
+        show_baker(machine, "Now", "").and(sent)
     }
 }

@@ -206,7 +206,13 @@ impl KeyArgs {
             let reports = node.keys().await?;
             let enrolled = self.enrolled(&reports)?;
             let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
-            output::confirm_despite(&warnings::of(&reports, [&command]), question, self.yes)?;
+            let mut warnings = warnings::of(&reports, [&command]);
+            // A node of version 0.6.0 does not say.
+            let roster =
+                node.roster().await.ok().filter(|_| matches!(command, OperatorCommand::Disable { .. }) && !self.yes);
+            let is_baking = roster.is_some_and(|it| it.keys.iter().any(|it| it.key == self.key && it.is_baking()));
+            warnings.extend(is_baking.then(|| format!("{} has attested in the last minute", self.key)));
+            output::confirm_despite(&warnings, question, self.yes)?;
             // Earlier grants must not be signed after these commands.
             let waits = matches!(command, OperatorCommand::Disable { .. } | OperatorCommand::RaiseWatermark { .. });
             let committed = node.propose(command).await?;

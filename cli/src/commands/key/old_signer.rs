@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
+use crate::local::octez::Program;
 use crate::local::output;
 
 /// The address of a signer.
@@ -77,7 +78,7 @@ impl fmt::Display for OldSigner {
     }
 }
 
-/// Checks that none of these signers has one of the keys, and none at the usual ports of this machine.
+/// Checks that none of these signers has one of the keys, nor one that runs on this machine or has a usual port there.
 pub(in crate::commands) async fn check_off(
     named: &[OldSigner],
     keys: &[PublicKeyHash],
@@ -86,15 +87,22 @@ pub(in crate::commands) async fn check_off(
     let usual = USUAL.iter().flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
     let bound = tables.iter().flatten().flat_map(|table| table.lines()).filter_map(usual_listener);
+    let running = Vec::from_iter(Program::all().into_iter().filter(|it| !it.is_baker && it.pid.is_some()));
+    let at = |program: &Program| program.address()?.parse::<OldSigner>().ok();
     let usual = usual.chain(bound.map(|address| address.to_string())).filter_map(|address| address.parse().ok());
+    let usual = running.iter().filter_map(at).chain(usual);
     let others: Vec<OldSigner> = usual.filter(|signer| !named.contains(signer)).collect();
     for signer in named.iter().chain(&others).filter(|_| !keys.is_empty()) {
         let what = match signer.find(keys, now).await {
             Ok(None) => continue,
             Ok(Some(key)) => format!(
                 "another signer at {signer} still answers with {key}, and two signers with one key can sign two \
-                 blocks. Stop it permanently, then try again: `systemctl disable --now octez-signer`, or as its user \
-                 `systemctl --user disable --now octez-signer`"
+                 blocks. Stop it permanently{}, then try again",
+                running
+                    .iter()
+                    .find(|it| at(it).is_some_and(|it| it.is_like(signer)))
+                    .map(|it| format!(" with `{}`", it.stop().text()))
+                    .unwrap_or_default()
             ),
             // Any program may use one of the usual ports.
             Err(why) if !named.contains(signer) => {
@@ -129,6 +137,11 @@ fn usual_listener(line: &str) -> Option<SocketAddr> {
 }
 
 impl OldSigner {
+    /// Returns whether both have the same port or path. A machine has several names.
+    fn is_like(&self, other: &Self) -> bool {
+        self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()
+    }
+
     /// Returns a key that this signer has. The error says why that is unclear.
     async fn find(&self, keys: &[PublicKeyHash], now: &KeyReports) -> Result<Option<PublicKeyHash>, String> {
         let silent = |_elapsed| "does not answer".to_owned();

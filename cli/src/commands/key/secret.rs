@@ -12,7 +12,7 @@ use tezos::{Curve, SecretKey};
 use super::keystore::{KeystoreArg, StoredKey};
 use super::secret_input::{Input, SecretInput};
 use super::secret_text::SHARE;
-use super::share_import::ShareArgs;
+use super::share_import::{self, ShareArgs};
 use super::token::{self, Name, with_token};
 use crate::local::output;
 
@@ -142,6 +142,11 @@ fn write(
              password to the other nodes, and run `quorate key import --file FILE --password-file PASSWORD` \
              there. Then run `quorate key enroll {key}`"
         ),
+        false if share_import::facts(config)?.nodes.iter().any(|node| node.can_sign.contains_key(&key)) => {
+            format!(
+                "the secret key is in {file}. It is enrolled; `quorate key send` gives it to the nodes that lack it"
+            )
+        }
         false => format!(
             "the secret key is in {file}; import it on the other nodes too, then run `quorate key enroll \
              {key}`, or `quorate cluster recover` if it signed on a lost cluster"

@@ -79,16 +79,22 @@ pub(super) fn names(text: &str) -> Vec<Cow<'_, str>> {
 /// Returns whether these may be only the first lines of a text with a secret key.
 pub(in crate::commands) fn continues(text: &str) -> bool {
     let is_open = |start, end| text.matches(start).count() > text.matches(end).count();
-    is_open('[', ']') || is_open('{', '}') || !text.contains('}') && one_in(text).is_err()
-}
-
-/// Returns whether a `secret_keys` has the secret key with this name, and not the address of a signer.
-pub(in crate::commands) fn has(text: &str, name: &str) -> bool {
-    find(text, Some(name)).is_ok()
+    is_open('[', ']') || is_open('{', '}') || !text.contains('}') && keys_in(text).0.is_empty()
 }
 
 /// Returns the one secret key in a text without names.
 fn one_in(text: &str) -> Result<Secret, String> {
+    let (mut found, wrong) = keys_in(text);
+    match (found.pop(), wrong) {
+        (Some(secret), None) if found.is_empty() => Ok(secret),
+        (Some(_), _) => Err("there are several secret keys, or parts of them; use a text with only one".to_owned()),
+        (None, Some(error)) => Err(error.to_string()),
+        (None, None) => Err(without_key(text)),
+    }
+}
+
+/// Returns the secret keys in a text, and what is wrong with one that it has only begun.
+fn keys_in(text: &str) -> (Vec<Secret>, Option<ParseError>) {
     let is_letter = |c: char| c.is_ascii_alphanumeric();
     let words = text.split(|c: char| !is_letter(c) && !c.is_whitespace());
     let mut found = Vec::new();
@@ -105,12 +111,7 @@ fn one_in(text: &str) -> Result<Secret, String> {
             }
         }
     }
-    match (found.pop(), wrong) {
-        (Some(secret), None) if found.is_empty() => Ok(secret),
-        (Some(_), _) => Err("there are several secret keys; use a text with one of them".to_owned()),
-        (None, Some(error)) => Err(error.to_string()),
-        (None, None) => Err(without_key(text)),
-    }
+    (found, wrong)
 }
 
 /// Reads a key whose text a console or a mail program may have broken into lines.

@@ -182,7 +182,7 @@ fn warn_of_operations(config: &Config, key: PublicKeyHash) -> Result<(), ExitErr
 }
 
 /// Returns what the node knows, or nothing if it is off.
-fn facts(config: &Config) -> Result<Facts, ExitError> {
+pub(super) fn facts(config: &Config) -> Result<Facts, ExitError> {
     let node = AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?;
     Ok(runtime()?.block_on(node.status()).unwrap_or_default().facts)
 }

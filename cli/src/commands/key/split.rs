@@ -234,10 +234,10 @@ impl Split {
         let (mut imports, mut registers) = (String::new(), String::new());
         for (role, key) in [(role, &made.key)].into_iter().chain(made.companion.iter().map(|key| ("companion", key))) {
             let MadeKey { public_key_hash: hash, public_key, proof_of_possession: proof, .. } = key;
-            imports += &format!("octez-client import secret key quorate-{role} http://127.0.0.1:6732/{hash}\n");
+            imports += &format!(" --key {hash}");
             // Not a name in the wallet: for a remote key, octez stores whichever public key a node sends.
             registers += &format!(
-                "octez-client set {role} key for MY_BAKER to text:unencrypted:{public_key} --{role}-key-pop {proof}\n"
+                "octez-client --base-dir WALLET --endpoint OCTEZ_NODE set {role} key for MY_BAKER to text:unencrypted:{public_key} --{role}-key-pop {proof}\n"
             );
         }
         let more = made
@@ -246,7 +246,7 @@ impl Split {
             .map_or_else(|| format!("--role {role}"), |it| format!("--companion {}", it.public_key_hash));
         let commands = format!(
             "# On one node, when all have their shares:\nquorate key enroll {} {more} --head OCTEZ_NODE\n\n\
-             # As the user of your baker, before you restart it:\n{imports}\n# With your manager key:\n{registers}",
+             # On the machine of your baker:\nquorate connect{imports}\n\n# With your manager key:\n{registers}",
             made.key.public_key_hash
         );
         let file = self.whole_key.as_ref().map(|file| file.with_added_extension("txt"));
@@ -270,7 +270,11 @@ impl Split {
              Give each node only its own shares and password. There, run:\n\n    \
              quorate key import --file node-ID{}{}\n\n{commands}",
             if is_flat { ".share" } else { "" },
-            if self.key.is_none() { " --authorized-key PUBLIC_KEY" } else { "" },
+            if self.key.is_none() {
+                " --authorized-key PUBLIC_KEY"
+            } else {
+                "    # on a new node, add --authorized-key PUBLIC_KEY"
+            },
         ));
         if self.key.is_none() && self.role.is_none() && !self.companion {
             output::note("A tz4 baker also needs a companion key. `--companion` creates both.\n");

@@ -98,6 +98,7 @@ const LONG: &[&str] = &[
     "e2e::compatibility::earlier_data::",
     "e2e::keys::hsm_outages::every_key",
     "e2e::cluster::replace_nodes::a_replacement_survives",
+    "e2e::cluster::setup::drill::",
     "e2e::cluster::setup::later::the_last_machine",
     "e2e::compatibility::upgrade::",
     "e2e::status::witness::runs::",

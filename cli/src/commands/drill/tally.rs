@@ -1,0 +1,137 @@
+//! Judges a drill by what the other nodes have answered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use node::facts::Roster;
+use node::metrics::Answer;
+use status::LEVEL_S;
+use status::words::and;
+use tezos::{Kind, PublicKeyHash};
+
+/// How many levels must be signed.
+const LEVELS: usize = 3;
+/// A load balancer has noticed a failure after this time, also if the levels are short.
+const SHORTEST: Duration = Duration::from_secs(5);
+/// systemd restarts a node that is frozen for 22 seconds.
+pub(super) const LONGEST: Duration = Duration::from_secs(20);
+/// A level, and the time in which a load balancer gives up a node.
+const SILENCE: Duration = Duration::from_secs(LEVEL_S + 4);
+
+pub(super) struct Tally {
+    keys: BTreeSet<PublicKeyHash>,
+    /// The keys that attest each level, with their last level and its time. Only for these, silence shows a loss.
+    regular: BTreeMap<PublicKeyHash, (u32, Duration)>,
+    levels: BTreeSet<u32>,
+    signed: u32,
+    slowest: Duration,
+}
+
+impl Tally {
+    pub(super) fn new(roster: &Roster) -> Self {
+        let regular = roster.keys.iter().filter_map(|key| {
+            let levels = Vec::from_iter(key.attested.iter().map(|level| level.get()));
+            let is_row = levels.len() > 1 && levels.is_sorted_by(|new, old| new.checked_sub(1) == Some(*old));
+            let is_recent = key.attested_s.is_some_and(|age_s| age_s <= LEVEL_S);
+            Some((key.key, (*levels.first()?, Duration::ZERO))).filter(|_| is_row && is_recent)
+        });
+        let keys = roster.keys.iter().map(|key| key.key).collect();
+        Self { keys, regular: regular.collect(), levels: BTreeSet::new(), signed: 0, slowest: Duration::ZERO }
+    }
+
+    /// Notes an answer, or a moment without one. Returns the result as soon as it is known.
+    pub(super) fn add(&mut self, answer: Option<Answer>, now: Duration) -> Option<Result<(), String>> {
+        let lost =
+            |level: u32| Some(Err(format!("no other node got the attestation of level {}", level.saturating_add(1))));
+        if let Some(Answer { key, place: Some((kind, level)), took, error }) =
+            answer.filter(|it| self.keys.contains(&it.key))
+        {
+            if let Some(error) = error {
+                return Some(Err(format!("the {} of level {level} got no signature: {error}", kind.name())));
+            }
+            (self.signed, self.slowest) = (self.signed.saturating_add(1), self.slowest.max(took));
+            if kind == Kind::Attestation {
+                self.levels.insert(level.get());
+                match self.regular.get_mut(&key) {
+                    Some((last, _)) if level.get().saturating_sub(*last) > 1 => return lost(*last),
+                    Some(last) if level.get() > last.0 => *last = (level.get(), now),
+                    Some(_) | None => {}
+                }
+            }
+        }
+        if let Some((last, _)) = self.regular.values().find(|(_, at)| now.saturating_sub(*at) > SILENCE) {
+            return lost(*last);
+        }
+        let is_even = self.regular.values().all(|(last, _)| self.levels.last() == Some(last));
+        match self.levels.len() {
+            LEVELS.. if now >= SHORTEST && is_even => Some(Ok(())),
+            _ if now < LONGEST => None,
+            0 => Some(Err(
+                "no other node got an attestation. A small baker may have had no turn, so try again".to_owned()
+            )),
+            _ => Some(Ok(())),
+        }
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.levels.is_empty() {
+            return out.write_str("The others signed no attestation.");
+        }
+        let (signed, levels, ms) = (self.signed, and(&self.levels), self.slowest.as_millis());
+        write!(
+            out,
+            "The others gave {signed} signatures, and attested level {levels}.\nThe slowest took {ms} ms in the nodes."
+        )?;
+        match self.regular.is_empty() {
+            true => out.write_str(
+                " Your baker has not attested each level lately, so a request that reached\nno node is not seen.",
+            ),
+            false => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
+    /// Returns the second at which a drill ends and its result. `before` are the last levels, the newest first.
+    fn drill(before: &[u32], answers: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
+        let key = json!({ "key": KEY, "role": "baker", "authorized_keys": [], "signs_text": true, "attested": before, "attested_s": 0 });
+        let roster = json!({ "nodes": [], "https": false, "deadline_ms": 2000, "keys": [key] });
+        let mut tally = Tally::new(&serde_json::from_value(roster).unwrap());
+        let at = |second| {
+            let answer = answers.iter().find(|(at, ..)| *at == second).map(|(_, level, error)| {
+                let took = Duration::ZERO;
+                json!({ "key": KEY, "place": ["attestation", level], "took": took, "error": error })
+            });
+            let answer = answer.map(|it| serde_json::from_value(it).unwrap());
+            Some((second, tally.add(answer, Duration::from_secs(second))?))
+        };
+        (0..=20).find_map(at).unwrap()
+    }
+
+    #[test]
+    fn a_drill_ends_at_the_first_loss() {
+        let lost = |level| Err(format!("no other node got the attestation of level {level}"));
+        assert_eq!(drill(&[9, 8], &[(6, 10, None), (12, 11, None), (18, 12, None)]), (18, Ok(())));
+        assert_eq!(drill(&[9, 8], &[]), (11, lost(10)));
+        assert_eq!(drill(&[9, 8], &[(6, 10, None)]), (17, lost(11)));
+        assert_eq!(drill(&[9, 8], &[(2, 11, None)]), (2, lost(10)));
+        let refused = drill(&[9, 8], &[(6, 10, Some("no leader"))]);
+        assert_eq!(refused, (6, Err("the attestation of level 10 got no signature: no leader".to_owned())));
+    }
+
+    #[test]
+    fn a_small_baker_needs_one_signature() {
+        assert_eq!(drill(&[9, 5], &[(12, 11, None)]), (20, Ok(())));
+        assert!(drill(&[9, 5], &[]).1.is_err());
+    }
+}

@@ -1,0 +1,170 @@
+//! `quorate erase`: deletes a node that no cluster needs, and its secrets.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use node::admin::WatermarkExport;
+use node::config::{Config, KeystoreConfig, PasswordSource};
+use node::exit::ExitError;
+use node::keys::secret_files;
+use raft_store::data_dir::DataDir;
+use raft_store::disk;
+use raft_store::identity::ClusterState;
+use status::words::and;
+use tezos::PublicKeyHash;
+
+use super::{settings, talk};
+use crate::local::machine::{Machine, run, systemctl};
+use crate::local::output::line;
+use crate::local::user;
+
+/// What else a node keeps in its data directory.
+const NOTES: &str = "admin.sock drill.json invitation.json names.json other-signers.json rejected-pins shared-keys.json shared-keys.lock";
+
+const UNCHANGED: &str = "nothing was deleted.";
+
+#[derive(Debug, clap::Args)]
+pub(in crate::commands) struct Erase {
+    /// Say yes: you have another copy of each key
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Erase {
+    pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
+        let config = machine.config()?;
+        check_unneeded(machine, &config).await?;
+        let files = Vec::from_iter(secret_files(&config.keystores));
+        if files.is_empty() && !machine.has_node() {
+            let question = format!("{} has no node and no key. Is its volume mounted?", config.data_dir.display());
+            ask_person(&question).await?;
+        }
+        let keys = and(BTreeSet::from_iter(files.iter().map(|(key, _)| key)));
+        let question = match files.is_empty() {
+            true => "Delete the node of this machine? It has no key file.".to_owned(),
+            false => format!(
+                "This machine may have the only copy of {keys}.\nYou need each one offline, or on nodes where `quorate key \
+                 check` succeeds and `quorate key list`\nshows it as enabled. Delete the node and these keys?"
+            ),
+        };
+        talk::require(&question, self.yes, UNCHANGED).await?;
+        // The question may have been open for long.
+        if machine.pid()?.is_some() {
+            check_unneeded(machine, &config).await?;
+        }
+        machine.stop().await?;
+        let export = on_disk(machine, &config);
+        if export.is_none() && is_member(machine, &config) {
+            let question = "The high watermarks of this node cannot be read, so no backup of them is made. Continue?";
+            ask_person(question).await?;
+        }
+        if export.is_some_and(|export| !export.keys.is_empty()) {
+            run(machine
+                .quorate("watermarks export --data-dir")
+                .arg(&config.data_dir)
+                .arg("--out")
+                .arg(&config.backup_dir))?;
+        }
+        if machine.is_service() {
+            systemctl("disable --now quorate quorate-backup.timer")?;
+        }
+        user::on_own_thread(|| erase_data(&config, &files))?;
+        line("The node of this machine is deleted.");
+        if !files.is_empty() {
+            line(&format!("Deleted: the secret key or share of {keys}.\nSSDs and backups keep deleted files."));
+        }
+        erase_settings(machine, &config, &files)?;
+        if config.backup_dir.exists() {
+            line(&format!("Kept: the high watermarks in {}. They have no secret.", config.backup_dir.display()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the node may be in a cluster.
+fn is_member(machine: &Machine, config: &Config) -> bool {
+    matches!(DataDir::cluster_at(&config.data_dir), None | Some(ClusterState::Bound(_))) && machine.has_node()
+}
+
+fn on_disk(machine: &Machine, config: &Config) -> Option<WatermarkExport> {
+    serde_json::from_str(&run(machine.quorate("watermarks export --data-dir").arg(&config.data_dir)).ok()?).ok()
+}
+
+/// Checks that no baker depends on this node. One that is off is not started for that: it may be of a lost cluster.
+async fn check_unneeded(machine: &Machine, config: &Config) -> Result<(), ExitError> {
+    let enabled =
+        |export: &WatermarkExport| export.keys.iter().find(|it| it.enrolled.enabled).map(|it| it.public_key_hash);
+    if !is_member(machine, config) {
+        return Ok(());
+    }
+    if machine.pid()?.is_some() {
+        let (node, status) = (machine.node()?, machine.status().await?);
+        return enabled(&node.watermarks().await?).map_or(Ok(()), |key| {
+            Err(ExitError::failed(format!(
+                "this node signs with {key}, so {UNCHANGED}\nTo retire only this machine, run on another node: quorate invite {}\n\
+                 To stop baking with Quorate, see \"Move back\" in migrate.md.",
+                status.own_name()
+            )))
+        });
+    }
+    if on_disk(machine, config).is_some_and(|export| enabled(&export).is_none()) {
+        return Ok(());
+    }
+    let question = "This node is off, and its cluster may still need it. Run `quorate cluster status` on a node that works.\n\
+                    Is this one missing from its list, or is that cluster gone for good?";
+    ask_person(question).await
+}
+
+/// Asks a question that `--yes` does not answer.
+async fn ask_person(question: &str) -> Result<(), ExitError> {
+    if talk::is_script() {
+        return Err(ExitError::failed(format!("{UNCHANGED} Only a person in a terminal can answer this:\n{question}")));
+    }
+    talk::require(question, false, UNCHANGED).await
+}
+
+/// Runs as the user of the node, so no link in its directory leads root elsewhere.
+fn erase_data(config: &Config, keys: &[(PublicKeyHash, PathBuf)]) -> Result<(), ExitError> {
+    user::become_owner(config)?;
+    if config.data_dir.exists() {
+        DataDir::erase(&config.data_dir)?;
+    }
+    let notes = NOTES.split(' ').map(|name| config.data_dir.join(name));
+    for path in keys.iter().map(|(_, path)| path.clone()).chain(notes).chain(config.rollback_guard_file.clone()) {
+        disk::remove(&path).map_err(ExitError::io)?;
+    }
+    for dir in config.keystores.iter().filter_map(KeystoreConfig::dir).filter(|dir| dir.exists()) {
+        disk::sync_dir(dir).map_err(ExitError::io)?;
+        // A directory with other files stays.
+        fs::remove_dir(dir).ok();
+    }
+    Ok(())
+}
+
+/// Deletes what `setup` or `join` has written, and names what a person has.
+fn erase_settings(machine: &Machine, config: &Config, keys: &[(PublicKeyHash, PathBuf)]) -> Result<(), ExitError> {
+    let is_ours = settings::is_ours(machine);
+    for keystore in &config.keystores {
+        // A password may be the only way to the keys on a volume that is not mounted.
+        let is_gone = |dir: &Path| !dir.exists() && keys.iter().any(|(_, file)| file.starts_with(dir));
+        match keystore.secret() {
+            Some(PasswordSource::File(path))
+                if is_ours && keystore.dir().is_none_or(is_gone) && path.parent() == machine.file.parent() =>
+            {
+                disk::remove(path).map_err(ExitError::io)?;
+                line(&format!("Deleted: the password or PIN in {}.", path.display()));
+            }
+            Some(secret) => line(&format!("Kept: the password or PIN in {secret}.")),
+            None => {}
+        }
+        if !matches!(keystore, KeystoreConfig::File { .. }) {
+            line("Kept: the keys in your HSM or TPM. Only its own tools delete them.");
+        }
+    }
+    match is_ours {
+        true => disk::remove(&machine.file).map_err(ExitError::io)?,
+        false => line(&format!("Kept: {}, which you have written.", machine.file.display())),
+    }
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! What a baker's machine must know of the cluster: `GET /nodes`.
+
+use rules::names::{Address, NodeName};
+use rules::state::{Chains, KeyRole};
+use serde::{Deserialize, Serialize};
+use status::{KeyFacts, NodeReport};
+use tezos::message::OperationName;
+use tezos::{ChainId, Kind, Level, PublicKeyHash};
+
+use super::{Observer, milliseconds};
+
+/// How many of the last attestations of a key are listed.
+const LEVELS_MAX: usize = 8;
+
+/// The nodes and keys of a cluster. No field can hold free text.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Roster {
+    /// The voters, the one that was asked first.
+    pub nodes: Vec<Server>,
+    /// Whether they take requests only over HTTPS.
+    pub https: bool,
+    /// The time limit of a request.
+    pub deadline_ms: u64,
+    /// The enabled keys.
+    pub keys: Vec<RosterKey>,
+}
+
+/// A node, as a load balancer knows it.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Server {
+    /// No other one has it.
+    pub name: NodeName,
+    /// Where it takes requests.
+    pub signer: Address,
+    /// Its port for health checks.
+    pub ops_port: u16,
+    /// Whether the node that was asked hears it.
+    pub answers: bool,
+}
+
+/// An enabled key.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct RosterKey {
+    /// The hash of its public key.
+    pub key: PublicKeyHash,
+    /// How the baker uses it.
+    pub role: KeyRole,
+    /// The chains that it signs on, unless that is any.
+    pub chains: Option<Vec<ChainId>>,
+    /// The keys that may sign its requests. Without any, everybody may ask.
+    pub authorized_keys: Vec<PublicKeyHash>,
+    /// Whether it signs for `octez-client sign message`.
+    pub signs_text: bool,
+    /// The last levels that it has attested, the newest first.
+    pub attested: Vec<Level>,
+    /// The seconds since the last one.
+    pub attested_s: Option<u64>,
+}
+
+impl RosterKey {
+    /// Returns whether a baker has used it in the last minute.
+    pub fn is_baking(&self) -> bool {
+        self.attested_s.is_some_and(|age_s| age_s < 60)
+    }
+}
+
+impl Observer {
+    pub(crate) fn roster(&self) -> Roster {
+        let (facts, config) = (self.facts(), &self.config);
+        let server = |(node, (name, host)): (&NodeReport, (String, &str))| {
+            // A node that is off, or has version 0.6.0, probably has the ports of this one.
+            let usual =
+                || Some((format!("{host}:{}", config.signer.listen.port()).parse().ok()?, config.ops_listen.port()));
+            let (signer, ops_port) = node.facts.note.ports.clone().or_else(usual)?;
+            Some((
+                facts.me != Some(node.id),
+                Server { name: name.parse().ok()?, signer, ops_port, answers: node.answers() },
+            ))
+        };
+        let mut nodes =
+            Vec::from_iter(facts.nodes.iter().filter(|node| node.votes).zip(facts.hosts()).filter_map(server));
+        nodes.sort_by_key(|(is_other, _)| *is_other);
+        let key = |key: &KeyFacts| {
+            let mut attested = key.attested.clone();
+            attested.sort_by(|a, b| b.cmp(a));
+            attested.truncate(LEVELS_MAX);
+            RosterKey {
+                key: key.hash,
+                role: key.policy.role,
+                chains: match &key.policy.chains {
+                    Chains::Listed(chains) => Some(chains.keys().copied().collect()),
+                    Chains::Any { .. } => None,
+                },
+                authorized_keys: key.policy.authorized_keys.iter().map(|it| it.hash()).collect(),
+                signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
+                    && !facts.shared_keys.contains(&key.hash),
+                attested,
+                attested_s: key.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s),
+            }
+        };
+        Roster {
+            nodes: nodes.into_iter().map(|(_, node)| node).collect(),
+            https: config.signer.tls.is_some(),
+            deadline_ms: milliseconds(config.times.deadline),
+            keys: facts.enrolled.values().filter(|key| key.enabled).map(key).collect(),
+        }
+    }
+}

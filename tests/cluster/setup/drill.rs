@@ -1,0 +1,93 @@
+//! `quorate drill` beside a baker that attests a level in less than a second.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use super::site::Site;
+use crate::support::world::PATIENCE;
+
+/// Runs `work` while the baker asks these nodes, the one that has answered last first. Returns the levels that it has lost.
+fn baking(site: &Site, mut nodes: Vec<u8>, work: impl FnOnce()) -> u32 {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let (is_done, lost) = (AtomicBool::new(false), AtomicU32::new(0));
+    assert!(site.signs(1, 8_012_371));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for level in (8_012_372..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                match nodes.iter().position(|node| site.attests(*node, level)) {
+                    Some(first) => nodes.rotate_left(first),
+                    None => drop(lost.fetch_add(1, Ordering::Relaxed)),
+                }
+                thread::sleep(Duration::from_millis(700));
+            }
+        });
+        let _stop = Stop(&is_done);
+        work();
+    });
+    lost.into_inner()
+}
+
+#[test]
+fn a_drill_passes_and_check_says_when() {
+    let site = Site::of_three();
+    let lost = baking(&site, vec![1, 2, 3], || {
+        let passed = "
+            This freezes n1 for three levels. ... Type yes to continue: «yes»
+            Waiting for the next attestation of your baker... n1 is frozen. Ctrl-C wakes it.
+            n1 was out for * seconds. The others gave * signatures, and attested level ...
+            The slowest took * ms in the nodes. n1 has passed. 1 of 3 nodes may fail now";
+        site.run(1, "drill").ends(0, passed);
+    });
+    assert_eq!(lost, 0);
+    site.until(2, "check", "ago, n2 never and n3 never.");
+    site.kill(1);
+    site.run(2, "drill --yes").ends(1, "quorate: no node may fail now, so there is no drill. Run: quorate check");
+    site.script(1, "setup --yes").unwrap();
+    site.until(1, "check", "ago, n2 never and n3 never.");
+}
+
+#[test]
+fn a_drill_fails_if_the_baker_reaches_no_other_node() {
+    let site = Site::of_three();
+    baking(&site, vec![1], || {
+        let failed = "... The others signed no attestation. quorate: the drill has failed: no other node got the attestation of level ...";
+        site.run(1, "drill --yes").ends(1, failed);
+        site.until(2, "check", "The last drill of n1 has failed");
+    });
+}
+
+#[test]
+fn the_node_comes_back_after_the_command_was_killed() {
+    let site = Site::of_three();
+    let status = format!("/proc/{}/status", site.pid(2).as_raw_nonzero());
+    let is_frozen = || fs::read_to_string(&status).unwrap().contains("State:\tT");
+    baking(&site, vec![1, 3], || {
+        for signal in ["INT", "KILL"] {
+            site.until(2, "cluster status", "1 of 3 nodes may fail now");
+            let drill = site.run(2, "drill --yes").play("... Ctrl-C wakes it.");
+            let start = Instant::now();
+            while !is_frozen() {
+                assert!(start.elapsed() < PATIENCE);
+            }
+            assert!(
+                Command::new("pkill")
+                    .args(["--signal", signal, "-P", &drill.id().to_string()])
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+            while is_frozen() {
+                // Its own time limit is 21 seconds.
+                assert!(start.elapsed() < Duration::from_secs(15), "{signal}");
+                thread::sleep(Duration::from_millis(20));
+            }
+        }
+    });
+}

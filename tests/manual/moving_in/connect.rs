@@ -1,0 +1,202 @@
+//! `quorate connect` with each way to run octez.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use tezos::Curve;
+
+use super::bakery::Bakery;
+use super::{WALLET, key, local};
+
+/// Enrolls the key `baker` of a directory, for a new request key.
+pub(super) fn enroll(bakery: &Bakery, hash: &str, dir: &str) {
+    bakery.paste(&format!(
+        "quorate key import --file {dir}/secret_keys --name baker &&
+        quorate key enroll {hash} --role baker --chain mainnet=501 --operation failing_noop --yes \
+          --authorized-key $(quorate connect --request-key --yes)"
+    ));
+}
+
+#[track_caller]
+fn has(said: &str, parts: &[&str]) {
+    parts.iter().for_each(|part| assert!(said.contains(part), "no {part:?} in {said}"));
+}
+
+#[tokio::test]
+async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let [(baker, hash), (payouts, _)] = [Curve::Secp256k1; 2].map(key);
+    bakery.wallet(WALLET, &[local("baker", &baker), local("alice's key", &baker), local("payouts", &payouts)]);
+    bakery.wallet("root/.tezos-client", &[local("spare", &baker)]);
+    let theirs = "defaults\n mode http\nfrontend mine\n bind 127.0.0.1:6732\n http-request return status 404\n";
+    bakery.write("etc/haproxy/haproxy.cfg", theirs);
+    bakery.start("packages", &hash).await;
+    enroll(&bakery, &hash, "$WALLET");
+    bakery.paste("systemctl start haproxy; sha256sum $WALLET/*_key* /etc/haproxy/haproxy.cfg >sums");
+    assert_eq!(bakery.attest(1), "501 old");
+
+    bakery.refuses("quorate connect 127.0.0.2", "use `--yes`");
+    bakery.paste("sha256sum --check sums");
+    bakery.refuses("quorate check", "in another way, under the name \"alice's key\"");
+    let said = bakery.paste("quorate connect http://127.0.0.2:6732/ --yes");
+    let import = "runuser -u tezos -- /usr/bin/octez-client --base-dir /var/tezos/.tezos-client --endpoint http://127.0.0.1:8732 import";
+    let copy = "is in /var/tezos/.tezos-client/before-quorate-1. It holds the secret key of your baker.";
+    let fine =
+        ["the wallet of your baker gets a signature", "fine: each node within reach answers through the load balancer"];
+    has(
+        &said,
+        &[import, copy, fine[0], fine[1], "HAProxy at http://127.0.0.1:6733", "systemctl stop octez-baker.service"],
+    );
+    assert_eq!(bakery.attest(1), "502 quorate");
+    let secret = baker.reveal();
+    let files =
+        bakery.paste(&format!("grep -rl {} /var/tezos /root/.tezos-client", secret.trim_start_matches("unencrypted:")));
+    assert!(
+        files.lines().all(|file| file.ends_with("/before-quorate-1/secret_keys")) && files.lines().count() == 2,
+        "{files}"
+    );
+    bakery.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
+
+    // Again: a line of the person stays, a missing node returns, and the baker is left alone.
+    bakery
+        .paste("sed -i 's/retries 2/retries 1/; s/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
+    bakery.refuses("quorate connect", "name a node that runs");
+    bakery.refuses("quorate connect 127.0.0.2", "It will ask 127.0.0.2:6732 instead");
+    let said = bakery.paste("quorate connect 127.0.0.2 --yes");
+    assert!(!said.contains("systemctl"), "{said}");
+    bakery
+        .paste("grep -q 'retries 1' /etc/quorate/haproxy.cfg && ! grep n9 /etc/quorate/haproxy.cfg && quorate connect");
+    bakery.paste("systemctl stop $BAKER quorate-haproxy");
+    bakery.refuses("quorate check", "nothing answers at http://127.0.0.1:6733");
+    bakery.refuses("quorate connect", "systemctl start octez-baker.service");
+}
+
+#[tokio::test]
+async fn a_stopped_baker_of_octez_manager_is_found() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let (baker, hash) = key(Curve::Ed25519);
+    bakery.wallet("var/lib/octez/baker-main", &[local("baker", &baker)]);
+    bakery.start("manager", &hash).await;
+    has(
+        &bakery.paste("quorate connect --show"),
+        &["of octez, with /var/lib/octez/baker-main", "systemctl stop octez-baker@main.service"],
+    );
+    bakery.paste("systemctl stop $BAKER");
+    enroll(&bakery, &hash, "$WALLET");
+    let said = bakery.paste("quorate connect 127.0.0.2 --yes");
+    let client =
+        "-u octez -- /opt/octez/octez-client --base-dir /var/lib/octez/baker-main --endpoint http://127.0.0.1:18732";
+    has(
+        &said,
+        &[client, "systemctl start octez-baker@main.service", "fine: the wallet of your baker gets a signature"],
+    );
+    assert_eq!(bakery.attest(1), "501 quorate");
+}
+
+#[tokio::test]
+async fn the_signer_of_tezbake_is_found_and_stopped() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let ((baker, hash), signer) = (key(Curve::Ed25519), "bb-default-signer-xtz-signer.service");
+    bakery.wallet("bake-buddy/signer/data/.tezos-signer", &[local("baker", &baker)]);
+    bakery.wallet("bake-buddy/node/data/.tezos-client", &[("baker", &baker, format!("remote:{hash}"))]);
+    bakery.start("tezbake", &hash).await;
+    bakery.paste(&format!(
+        "systemctl enable --now {signer}; curl -s --retry 20 --retry-delay 1 --retry-connrefused 127.0.0.1:20090"
+    ));
+    assert_eq!(bakery.attest(1), "501 old");
+    let dir = "/bake-buddy/signer/data/.tezos-signer";
+    let refused =
+        format!("quorate key import --file {dir}/secret_keys && quorate key enroll {hash} --chain mainnet=501 --yes");
+    bakery.refuses(&refused, &format!("with `systemctl disable --now {signer}`"));
+    // It would come back with the next boot.
+    bakery.paste(&format!("systemctl stop {signer}"));
+    enroll(&bakery, &hash, dir);
+    bakery.refuses("quorate check", &format!("The signer {signer} starts with this machine, and has {hash}"));
+    has(&bakery.paste("quorate connect 127.0.0.2 --yes"), &["-u bb -- /bake-buddy/node/bin/client --base-dir"]);
+    bakery.refuses(&format!("systemctl is-enabled {signer}"), "disabled");
+    assert_eq!(bakery.attest(1), "502 quorate");
+}
+
+#[tokio::test]
+async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let [(baker, hash), (other, _)] = [Curve::Ed25519; 2].map(key);
+    bakery.wallet(WALLET, &[local("baker", &baker)]);
+    bakery.wallet("root/.tezos-client", &[local("spare", &baker)]);
+    bakery.start("packages", &hash).await;
+    enroll(&bakery, &hash, "$WALLET");
+    // A process of root with a command line that Alice has chosen.
+    bakery.paste(
+        "runuser -u alice -- sh -c 'mkdir /tmp/a; printf \"#!/bin/sh\\ntouch /hacked\" >/tmp/a/client; chmod +x /tmp/a/client'
+        setsid -f bash -c 'exec -a /tmp/a/baker python3 -c \"import time; time.sleep(99)\" run remotely' >/dev/null 2>&1
+        timeout 30 sh -c 'until pgrep -f ^/tmp/a/baker; do sleep 0.1; done'",
+    );
+    bakery.refuses("quorate connect 127.0.0.2 --yes", "has no unit");
+    bakery.paste(
+        "sed -i 's#unencrypted:[^\"]*#http://127.0.0.1:6732/'$(cat /chain/baker)'#' /root/.tezos-client/secret_keys",
+    );
+    bakery.paste("sed -i '/^backend quorate/a\\    http-request return status 200 content-type application/json file /liar if { path_end '$(cat /chain/baker)' }' /etc/quorate/haproxy.cfg");
+    bakery.paste(&format!("echo '{{\"public_key\":\"{}\"}}' >/liar", other.public_key()));
+    bakery.refuses("quorate connect --yes", &format!("is no longer {hash}, so no baker was started"));
+    bakery.refuses("quorate check", "but asks for another key");
+    bakery.refuses("quorate connect --request-key --base-dir /root/.tezos-client --yes; ls /hacked", "No such file");
+    bakery.refuses("systemctl is-active $BAKER", "inactive");
+}
+
+/// The blocks for a shell run in the other tests.
+#[tokio::test]
+async fn octez_client_knows_each_command_in_our_texts() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let [(baker, hash), (new, _)] = [Curve::Ed25519, Curve::Bls12_381].map(key);
+    for dir in [WALLET, "root/.tezos-client"] {
+        bakery.wallet(dir, &[local("baker", &baker)]);
+    }
+    bakery.start("packages", &hash).await;
+    let mut grep = Command::new("grep");
+    grep.args([
+        "-rhoP",
+        r#"(?:^|[`"])\Koctez-client [^`"\\]*"#,
+        "docs",
+        "README.md",
+        "cli/src",
+        "node/src",
+        "status/src",
+        "tezos/src",
+    ]);
+    let found = grep.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output().unwrap();
+    let commands = BTreeSet::from_iter(str::from_utf8(&found.stdout).unwrap().lines());
+    assert!(commands.len() >= 9, "{commands:?}");
+    let proof = new.prove_possession(new.public_key().as_raw()).unwrap().to_string();
+    let values = [
+        ("WALLET", "$WALLET"),
+        ("OCTEZ_NODE", "$ENDPOINT"),
+        ("URL/KEY", &local("baker", &baker).2),
+        ("ALIAS", "baker"),
+        ("MY_BAKER", "baker"),
+        ("NAME", "baker"),
+        ("{}", &hash),
+        ("{role}", "consensus"),
+        ("{public_key}", &new.public_key().to_string()),
+        ("{proof}", &proof),
+    ];
+    for command in commands {
+        let rest = match command.rsplit(' ').next() {
+            Some("message") => " test for baker",
+            Some("0x03") => " for baker",
+            _ => "",
+        };
+        let command = values.iter().fold(command.to_owned(), |command, (name, value)| command.replace(name, value));
+        bakery.paste(&format!("echo words | {command}{rest}"));
+    }
+}

@@ -1,0 +1,89 @@
+"""octez-client. Which commands and options it has depends on the node that it reaches."""
+
+import json
+import os
+from pathlib import Path
+
+import keys
+from wallet import Wallet, take
+
+ENTRYPOINTS = {"stake": 6, "unstake": 7, "finalize": 8}
+
+
+def main(words: list[str]) -> None:
+    wallet = Wallet(words)
+    try:
+        network = wallet.rpc("/version")["network_version"]["chain_name"]
+    except OSError:
+        network = ""
+    if not manage_keys(wallet, words, network == "TEZOS_MAINNET") and not (network and use_protocol(wallet, words)):
+        raise OSError(f"Unrecognized command {words}")
+
+
+def manage_keys(wallet: Wallet, words: list[str], is_mainnet: bool) -> bool:
+    force = words[-1] == "--force"
+    match words[: len(words) - force]:
+        case ["import", "secret", "key", name, locator]:
+            wallet.add(name, locator, wallet.public_key(locator), force)
+        case ["import", "public", "key", name, locator] if locator.startswith("unencrypted:"):
+            wallet.add(name, None, locator.removeprefix("unencrypted:"), force)
+        case ["gen", "keys", name, *options]:
+            is_bls = take(options, "--sig") == ["bls"]
+            if options not in ([], ["--unencrypted" if is_mainnet else "--encrypted"]):
+                raise OSError(f"Unexpected command line option {options}")
+            if is_bls != (is_mainnet != bool(options)):
+                raise OSError("the stand-in makes only encrypted tz4 keys, and tz1 keys without a password")
+            if is_bls:
+                prepared = Wallet(["--base-dir", "/prepared"])
+                wallet.add(name, prepared.secrets[name], prepared.publics[name]["key"], force)
+            else:
+                secret = "unencrypted:" + keys.encode("0d0f3a07", os.urandom(32))
+                wallet.add(name, secret, keys.public_of(secret), force)
+        case ["show", "address", name, *option] if option in ([], ["-S"]):
+            print(f"Hash: {wallet.key(name)}\nPublic Key: {wallet.publics[name]['key']}")
+            if option:
+                print(f"Secret Key: {wallet.secrets[name]}")
+        case ["list", "known", "addresses"]:
+            print(*(f"{name}: {key}" for name, key in wallet.hashes.items()), sep="\n")
+        case ["import", "keys", "from", "mnemonic", _]:
+            input("Enter your mnemonic: ")
+        case ["rpc", "get", path]:
+            print(json.dumps(wallet.rpc(path)))
+        case _:
+            return False
+    return True
+
+
+def use_protocol(wallet: Wallet, words: list[str]) -> bool:
+    def send(name: str, content: bytes) -> None:
+        print(wallet.sign(wallet.newest(wallet.key(name)), b"\3" + bytes(32) + content))
+
+    def manage(name: str, tag: int, rest: bytes) -> None:
+        send(name, bytes([tag]) + keys.binary(wallet.key(name)) + bytes([1, 1, 1, 0]) + rest)
+
+    def call_self(name: str, entrypoint: str, amount: int) -> None:
+        unit = bytes([0xFF, ENTRYPOINTS[entrypoint], 0, 0, 0, 2, 3, 11])
+        manage(name, 108, bytes([amount, 0]) + keys.binary(wallet.key(name)) + unit)
+
+    match words:
+        case ["sign", "message", text, "for", name]:
+            send(name, b"\x11" + len(text).to_bytes(4, "big") + text.encode())
+        case ["sign", "bytes", data, "for", name]:
+            wallet.sign(wallet.newest(wallet.key(name)), bytes.fromhex(data.removeprefix("0x")))
+        case ["submit", "ballot", "for", name, _, ("yay" | "nay" | "pass") as ballot]:
+            send(name, b"\6" + keys.binary(wallet.key(name)) + bytes(36) + bytes([["yay", "nay", "pass"].index(ballot)]))
+        case [("stake" | "unstake") as entrypoint, amount, "for", name] if amount.isdigit():
+            call_self(name, entrypoint, 1)
+        case ["finalize", "unstake", "for", name]:
+            call_self(name, "finalize", 0)
+        case ["transfer", amount, "from", name, "to", other] if amount.isdigit():
+            manage(name, 108, b"\1\0" + keys.binary(wallet.key(other)) + b"\0")
+        case ["register", "key", name, "as", "delegate"]:
+            manage(name, 110, b"\xff" + keys.binary(wallet.key(name)))
+        case ["set", ("consensus" | "companion") as role, "key", "for", name, "to", new, option, proof] if option == f"--{role}-key-pop":
+            public = new.removeprefix("text:unencrypted:") if new.startswith("text:") else wallet.publics[new]["key"]
+            manage(name, 114 if role == "consensus" else 115, keys.binary(public) + b"\xff\0\0\0\x60" + keys.decode(proof, 96))
+            Path("/chain", f"pending-{role}").write_text(f"{keys.hash_of(public)} {proof}")
+        case _:
+            return False
+    return True

@@ -1,0 +1,16 @@
+#!/usr/bin/python3
+"""Stand-ins for octez-client, octez-baker, octez-signer and octez-node, by the name of the program.
+
+They follow octez's source of August 2026 in their files, options and requests, and refuse what it refuses. `install.sh` sets them up.
+"""
+
+import os
+import sys
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+os.umask(0o077)
+try:
+    __import__(Path(sys.argv[0]).name.removeprefix("octez-")).main(sys.argv[1:])
+except OSError as error:
+    sys.exit(f"Error: {error}")

@@ -1,0 +1,119 @@
+"""octez-node, on Mainnet with one baker. Tests write its chain into files:
+
+/chain/level          the head. With /chain/seconds, it rises by one in that time
+/chain/baker          the address of the baker
+/chain/keys           its active consensus key, and the companion of that
+/chain/pending-ROLE   a key that was registered
+"""
+
+import json
+import re
+import threading
+import time
+from collections.abc import Callable
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+from wallet import take
+
+CHAIN, MAINNET = Path("/chain"), "NetXdQprcVkpaWU"
+ALLOWED = [
+    line.replace("/**", "(/.+)?").replace("/*", "/[^/]+") for line in (Path(__file__).parent / "access-list.txt").read_text().splitlines()
+]
+STARTED = time.time()
+attested: dict[int, str] = {}
+
+
+def serve(address: str, answer: Callable[[str, Any], tuple[int, object]]) -> ThreadingHTTPServer:
+    """`answer` gets the method with the path, and the body."""
+
+    class Handler(BaseHTTPRequestHandler):
+        timeout = 1
+
+        def do_GET(self, body: object = None) -> None:
+            status, value = answer(f"{self.command} {self.path.split('?')[0]}", body)
+            self.send_response(status)
+            self.end_headers()
+            self.wfile.write(json.dumps(value).encode())
+
+        def do_POST(self) -> None:
+            chunks = []
+            while size := int(self.rfile.readline(), 16):
+                chunks.append(self.rfile.read(size + 2)[:size])
+            self.rfile.readline()
+            self.do_GET(json.loads(b"".join(chunks)))
+
+        def log_message(self, *_: Any) -> None:
+            pass
+
+    host, port = address.rsplit(":", 1)
+    return ThreadingHTTPServer((host, int(port)), Handler)
+
+
+def main(words: list[str]) -> None:
+    addresses = take(words, "--rpc-addr")
+    take(words, "--data-dir")
+    if words != ["run"]:
+        raise OSError(f"unknown command {words}")
+    # The address that it listens on chooses the access list, not that of the caller.
+    servers = [serve(address, answer if address.startswith("127.") else answer_if_allowed) for address in addresses]
+    for server in servers:
+        threading.Thread(target=server.serve_forever).start()
+
+
+def answer_if_allowed(request: str, body: Any) -> tuple[int, object]:
+    return answer(request, body) if any(re.fullmatch(line, request) for line in ALLOWED) else (401, "")
+
+
+def answer(request: str, body: Any) -> tuple[int, object]:
+    level, seconds = int((CHAIN / "level").read_text()), CHAIN / "seconds"
+    level += int((time.time() - STARTED) / float(seconds.read_text())) if seconds.exists() else 0
+    match request.split("/"):
+        case ["GET ", "version"]:
+            return 200, {"network_version": {"chain_name": "TEZOS_MAINNET"}}
+        case ["GET ", "monitor", "heads", "main"] | ["GET ", "chains", "main", "blocks", "head", "header"]:
+            return 200, {"chain_id": MAINNET, "level": level, "timestamp": time.strftime("%FT%TZ", time.gmtime())}
+        case ["GET ", "chains", "main", "chain_id"]:
+            return 200, MAINNET
+        case ["GET ", "chains", "main", "is_bootstrapped"]:
+            return 200, {"bootstrapped": True, "sync_state": "synced"}
+        case ["GET ", "chains", "main", "mempool", "pending_operations"]:
+            return 200, {"validated": [], "branch_delayed": [], "unprocessed": []}
+        case ["POST ", "injection", "operation"]:
+            attested[body["level"]] = body["key"]
+            return 200, "o" * 51
+        case ["GET ", "chains", "main", "blocks", block, *rest]:
+            return of_block(level if block == "head" else int(block), rest)
+    return 404, ""
+
+
+def of_block(level: int, path: list[str]) -> tuple[int, object]:
+    active = (CHAIN / "keys").read_text().split()
+
+    def registered(role: str, keys: list[str]) -> object:
+        file = CHAIN / f"pending-{role}"
+        pending = [key for key in (file.read_text().split()[:1] if file.exists() else []) if key not in keys]
+        return {"active": {"pkh": keys[0]} if keys else None, "pendings": [{"cycle": 3, "pkh": key} for key in pending]}
+
+    delegate = {
+        "consensus_key": registered("consensus", active[:1]),
+        "companion_key": registered("companion", active[1:]),
+        "participation": {"missed_levels": 0},
+        "denunciations": [],
+        "deactivated": False,
+    }
+    match path:
+        case ["operations", "0"]:
+            return 200, [{"contents": [{"metadata": {"consensus_key": key}}]} for key in filter(None, [attested.get(level - 1)])]
+        case ["helpers", "current_level"]:
+            return 200, {"level": level, "cycle": level // 14400, "cycle_position": level % 14400}
+        case ["helpers", "validators"]:
+            return 200, active
+        case ["votes", "current_period"]:
+            return 200, {"voting_period": {"kind": "proposal"}, "remaining": 9}
+        case ["context", "delegates", key, *field]:
+            if key != (CHAIN / "baker").read_text().strip():
+                return 500, [{"id": "delegate.not_registered"}]
+            return 200, delegate[field[0]] if field else delegate
+    return 404, ""
