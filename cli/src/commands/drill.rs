@@ -50,7 +50,7 @@ impl Drill {
         let key = DataDir::identity_at(&machine.config()?.data_dir);
         let key = key.ok_or_else(|| ExitError::failed("the key of this node cannot be read; run: quorate check"))?;
         note("Waiting for the next attestation of your baker...");
-        let roster = next_attestation(machine).await?;
+        next_attestation(machine).await?;
         let mut others = Vec::new();
         for node in status.nodes.iter().filter(|node| node.votes && status.me != Some(node.id) && node.answers()) {
             others.push(async {
@@ -67,6 +67,7 @@ impl Drill {
         let mut others = stream::select_all(futures_util::future::try_join_all(others).await?);
         // The question may have been open for long.
         may_fail(machine).await?;
+        let roster = machine.node()?.roster().await?;
         let frozen = Frozen::new(machine.pid()?.ok_or_else(|| ExitError::failed("this node has stopped"))?)?;
         note(&format!("{name} is frozen. Ctrl-C wakes it."));
         let (mut tally, start) = (Tally::new(&roster), Instant::now());
@@ -83,6 +84,8 @@ impl Drill {
         drop(frozen);
         let seconds = start.elapsed().as_secs();
         let back = machine.status_when(PATIENCE, |now| now.may_fail >= status.may_fail && !now.settling).await?;
+        let after = machine.node()?.roster().await?;
+        let verdict = verdict.and_then(|()| tally.check_start(&after));
         output::line(&format!("{name} was out for {seconds} seconds. {tally}"));
         machine.node()?.note_drill(verdict.is_err() || back.may_fail < status.may_fail).await?;
         if let Err(why) = verdict {
@@ -111,7 +114,7 @@ async fn may_fail(machine: &Machine) -> Result<Status, ExitError> {
 }
 
 /// Waits until a level is done. The others then have most of a level to notice the failure, so it costs no reward.
-async fn next_attestation(machine: &Machine) -> Result<Roster, ExitError> {
+async fn next_attestation(machine: &Machine) -> Result<(), ExitError> {
     let (node, start) = (machine.node()?, Instant::now());
     let highest = |roster: &Roster| roster.keys.iter().filter_map(|key| key.attested.first()).max().copied();
     let before = highest(&node.roster().await?);
@@ -120,7 +123,7 @@ async fn next_attestation(machine: &Machine) -> Result<Roster, ExitError> {
         if highest(&node.roster().await?) > before {
             // A companion signs second.
             sleep(PAUSE.saturating_mul(3)).await;
-            return node.roster().await;
+            return Ok(());
         }
     }
     Err(ExitError::failed(

@@ -23,6 +23,8 @@ pub(super) struct Tally {
     keys: BTreeSet<PublicKeyHash>,
     /// The keys that attest each level, with their last level and its time. Only for these, silence shows a loss.
     regular: BTreeMap<PublicKeyHash, (u32, Duration)>,
+    /// First levels that no other node got. This node may have signed them just before it was frozen.
+    unseen: Vec<(PublicKeyHash, u32)>,
     levels: BTreeSet<u32>,
     signed: u32,
     slowest: Duration,
@@ -37,13 +39,19 @@ impl Tally {
             Some((key.key, (*levels.first()?, Duration::ZERO))).filter(|_| is_row && is_recent)
         });
         let keys = roster.keys.iter().map(|key| key.key).collect();
-        Self { keys, regular: regular.collect(), levels: BTreeSet::new(), signed: 0, slowest: Duration::ZERO }
+        Self {
+            keys,
+            regular: regular.collect(),
+            unseen: Vec::new(),
+            levels: BTreeSet::new(),
+            signed: 0,
+            slowest: Duration::ZERO,
+        }
     }
 
     /// Notes an answer, or a moment without one. Returns the result as soon as it is known.
     pub(super) fn add(&mut self, answer: Option<Answer>, now: Duration) -> Option<Result<(), String>> {
-        let lost =
-            |level: u32| Some(Err(format!("no other node got the attestation of level {}", level.saturating_add(1))));
+        let lost = |last: u32| Some(Err(lost(last.saturating_add(1))));
         if let Some(Answer { key, place: Some((kind, level)), took, error }) =
             answer.filter(|it| self.keys.contains(&it.key))
         {
@@ -54,6 +62,10 @@ impl Tally {
             if kind == Kind::Attestation {
                 self.levels.insert(level.get());
                 match self.regular.get_mut(&key) {
+                    Some(last) if last.1.is_zero() && level.get().saturating_sub(last.0) == 2 => {
+                        self.unseen.push((key, last.0.saturating_add(1)));
+                        *last = (level.get(), now);
+                    }
                     Some((last, _)) if level.get().saturating_sub(*last) > 1 => return lost(*last),
                     Some(last) if level.get() > last.0 => *last = (level.get(), now),
                     Some(_) | None => {}
@@ -73,6 +85,19 @@ impl Tally {
             _ => Some(Ok(())),
         }
     }
+
+    /// Checks that the cluster has attested the first levels that no other node got, if it still lists them.
+    pub(super) fn check_start(&self, after: &Roster) -> Result<(), String> {
+        let is_lost = |(key, level): &&(PublicKeyHash, u32)| {
+            let listed = after.keys.iter().filter(|it| it.key == *key).flat_map(|it| &it.attested);
+            listed.map(|it| it.get()).find(|it| it <= level).is_some_and(|it| it != *level)
+        };
+        self.unseen.iter().find(is_lost).map_or(Ok(()), |(_, level)| Err(lost(*level)))
+    }
+}
+
+fn lost(level: u32) -> String {
+    format!("no other node got the attestation of level {level}")
 }
 
 impl fmt::Display for Tally {
@@ -102,11 +127,17 @@ mod tests {
 
     const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
+    fn roster(attested: &[u32]) -> Roster {
+        let key = json!({ "key": KEY, "role": "baker", "authorized_keys": [], "signs_text": true, "attested": attested, "attested_s": 0 });
+        serde_json::from_value(json!({ "nodes": [], "https": false, "deadline_ms": 2000, "keys": [key] })).unwrap()
+    }
+
     /// Returns the second at which a drill ends and its result. `before` are the last levels, the newest first.
     fn drill(before: &[u32], answers: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
-        let key = json!({ "key": KEY, "role": "baker", "authorized_keys": [], "signs_text": true, "attested": before, "attested_s": 0 });
-        let roster = json!({ "nodes": [], "https": false, "deadline_ms": 2000, "keys": [key] });
-        let mut tally = Tally::new(&serde_json::from_value(roster).unwrap());
+        play(&mut Tally::new(&roster(before)), answers)
+    }
+
+    fn play(tally: &mut Tally, answers: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
         let at = |second| {
             let answer = answers.iter().find(|(at, ..)| *at == second).map(|(_, level, error)| {
                 let took = Duration::ZERO;
@@ -124,9 +155,17 @@ mod tests {
         assert_eq!(drill(&[9, 8], &[(6, 10, None), (12, 11, None), (18, 12, None)]), (18, Ok(())));
         assert_eq!(drill(&[9, 8], &[]), (11, lost(10)));
         assert_eq!(drill(&[9, 8], &[(6, 10, None)]), (17, lost(11)));
-        assert_eq!(drill(&[9, 8], &[(2, 11, None)]), (2, lost(10)));
+        assert_eq!(drill(&[9, 8], &[(1, 10, None), (2, 12, None)]), (2, lost(11)));
         let refused = drill(&[9, 8], &[(6, 10, Some("no leader"))]);
         assert_eq!(refused, (6, Err("the attestation of level 10 got no signature: no leader".to_owned())));
+    }
+
+    #[test]
+    fn the_frozen_node_may_have_signed_the_first_level() {
+        let mut tally = Tally::new(&roster(&[9, 8]));
+        assert_eq!(play(&mut tally, &[(1, 11, None), (2, 12, None), (3, 13, None)]), (5, Ok(())));
+        assert_eq!(tally.check_start(&roster(&[13, 12, 11, 10, 9])), Ok(()));
+        assert_eq!(tally.check_start(&roster(&[13, 12, 11, 9])), Err(lost(10)));
     }
 
     #[test]
