@@ -109,7 +109,7 @@ impl Program {
         let file = |name: &str| PathBuf::from(format!("/proc/{pid}/{name}"));
         let read = |name| Some(String::from_utf8_lossy(&fs::read(file(name)).ok()?).into_owned());
         let words = Vec::from_iter(read("cmdline")?.split_terminator('\0').map(str::to_owned));
-        // One behind `sudo` is found by itself.
+        // `sudo` repeats the command line of its child, which is a separate process.
         let (is_baker, _) =
             kind(&words).filter(|_| !["sudo", "runuser", "docker", "podman"].contains(&file_name(words.first())))?;
         let is_here = fs::read_link(file("ns/net")).ok() == fs::read_link("/proc/self/ns/net").ok();
@@ -128,7 +128,7 @@ impl Program {
         let path = groups.lines().find(|line| line.ends_with(".service")).unwrap_or_default();
         let user = path.split_once("/user@").and_then(|(_, rest)| rest.split('.').next()?.parse().ok());
         let unit = path.rsplit('/').next().map(|name| Unit { name: name.to_owned(), user: user.map(Uid::from_raw) });
-        // A process that somebody has started in a terminal can be in the unit of cron, or of sshd.
+        // A process from a terminal or a cron job can be in the unit of sshd or cron, which must keep running.
         let unit =
             unit.filter(|unit| !unit.name.is_empty() && Self::of_unit(unit.clone()).is_some() || is_likely(&unit.name));
         Some(match unit {

@@ -53,7 +53,7 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
     assert_eq!(bakery.attest(1), "502 quorate");
     let secret = baker.reveal();
     let files =
-        bakery.paste(&format!("grep -rl {} /var/tezos /root/.tezos-client", secret.trim_start_matches("unencrypted:")));
+        bakery.paste(&format!("grep -rl {} /var/tezos ~/.tezos-client", secret.trim_start_matches("unencrypted:")));
     assert!(
         files.lines().all(|file| file.ends_with("/before-quorate-1/secret_keys")) && files.lines().count() == 2,
         "{files}"
@@ -142,13 +142,13 @@ async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
     );
     bakery.refuses("quorate connect 127.0.0.2 --yes", "has no unit");
     bakery.paste(
-        "sed -i 's#unencrypted:[^\"]*#http://127.0.0.1:6732/'$(cat /chain/baker)'#' /root/.tezos-client/secret_keys",
+        "sed -i 's#unencrypted:[^\"]*#http://127.0.0.1:6732/'$(cat /chain/baker)'#' ~/.tezos-client/secret_keys",
     );
     bakery.paste("sed -i '/^backend quorate/a\\    http-request return status 200 content-type application/json file /liar if { path_end '$(cat /chain/baker)' }' /etc/quorate/haproxy.cfg");
     bakery.paste(&format!("echo '{{\"public_key\":\"{}\"}}' >/liar", other.public_key()));
     bakery.refuses("quorate connect --yes", &format!("is no longer {hash}, so no baker was started"));
     bakery.refuses("quorate check", "but asks for another key");
-    bakery.refuses("quorate connect --request-key --base-dir /root/.tezos-client --yes; ls /hacked", "No such file");
+    bakery.refuses("quorate connect --request-key --base-dir ~/.tezos-client --yes; ls /hacked", "No such file");
     bakery.refuses("systemctl is-active $BAKER", "inactive");
 }
 
