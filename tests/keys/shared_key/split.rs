@@ -121,7 +121,7 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     configure(SETTINGS);
     computer.refuses(import, "wrong password for this share: it has no typing error");
     computer.write("typed", &[&password(0)[..13], &password(0)[14..]].concat());
-    computer.refuses(import, "typing error in part");
+    computer.refuses(import, "typing error in part 3 of 4");
     // Its secret alone looks like a whole key.
     computer.write("typed", password(0));
     computer.write("secret", serde_json::from_str::<Value>(&share).unwrap()["secret"].as_str().unwrap().as_bytes());

@@ -68,6 +68,12 @@ impl FromStr for Code {
     type Err = CodeError;
 
     fn from_str(text: &str) -> Result<Self, CodeError> {
+        // After a missing or an extra character, one of 32 check characters still fits. The separators show the part.
+        let written = Vec::from_iter(text.split(|c: char| !c.is_alphanumeric()).filter(|part| !part.is_empty()));
+        let mut uneven = (1..=4).zip(&written).filter(|(_, part)| part.chars().count() != 5);
+        if let (4, Some((number @ ..4, _)), None) = (written.len(), uneven.next(), uneven.next()) {
+            return Err(CodeError::Part(number));
+        }
         let typed: Vec<char> = text.to_uppercase().chars().filter(|c| c.is_alphanumeric()).collect();
         let (parts, rest) = typed.as_chunks::<5>();
         let mut code = [[0; 4]; 4];
@@ -93,6 +99,18 @@ impl FromStr for Code {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_or_doubled_character_names_its_part() {
+        for (first, second) in (0..32).flat_map(|first| (0..32).map(move |second| (first, second))) {
+            let text = Code([[first, second, 3, 9]; 4]).to_string();
+            for place in (0..17).filter(|place| place % 6 != 5) {
+                let part = Err(CodeError::Part(u8::try_from(place / 6 + 1).unwrap()));
+                assert_eq!([&text[..place], &text[place + 1..]].concat().parse::<Code>(), part);
+                assert_eq!([&text[..=place], &text[place..]].concat().parse::<Code>(), part);
+            }
+        }
+    }
 
     #[test]
     fn a_code_is_read_as_it_was_heard_and_each_slip_is_found() {
