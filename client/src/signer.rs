@@ -81,7 +81,8 @@ impl Client {
         Ok(Self { http, nodes, preferred: AtomicUsize::new(0), authentication: options.authentication })
     }
 
-    /// Signs a message, which includes its magic byte: `POST /keys/<pkh>`.
+    /// Signs a message, which includes its magic byte: `POST /keys/<pkh>`. Other signers may answer with a high s.
+    /// Such a signature is returned with the low one.
     ///
     /// # Errors
     /// Returns an error if there is no valid signature. After [`ClientError::AllNodesFailed`] it is
@@ -188,7 +189,7 @@ fn verified(
     text: &str,
     is_valid: impl FnOnce(&Signature) -> bool,
 ) -> Result<Signature, ClientError> {
-    match Signature::parse(key.curve(), text) {
+    match Signature::parse(key.curve(), text).map(Signature::normalized) {
         Ok(signature) if is_valid(&signature) => Ok(signature),
         Ok(_) => Err(ClientError::invalid(node, &format!("the signature is not of {}", key.hash()))),
         Err(error) => Err(ClientError::invalid(node, &error)),

@@ -35,6 +35,16 @@ fn refusal(status: u16) -> Behaviour {
 }
 
 #[tokio::test]
+async fn a_signature_with_a_high_s_is_returned_with_the_low_one() {
+    let secret = secret(Curve::P256);
+    let mut made = std::iter::repeat_with(|| test_kit::device::sign_randomly(&secret, &MESSAGE)).take(200);
+    let high = made.find(|it| it.clone().normalized() != *it).unwrap();
+    let node = Listener::start(Behaviour::answer(200, &format!("{{\"signature\":\"{high}\"}}"))).await;
+    assert_eq!(client(&[&node]).sign(secret.public_key(), &MESSAGE).await.unwrap(), high.normalized());
+    client(&[&node]).sign(secret.public_key(), b"another message").await.unwrap_err();
+}
+
+#[tokio::test]
 async fn every_curve_gets_a_verified_signature() {
     for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256, Curve::Bls12_381] {
         let secret = secret(curve);

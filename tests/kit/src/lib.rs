@@ -9,6 +9,7 @@
     reason = "this is a part of each test"
 )]
 
+pub mod device;
 pub mod hostile;
 pub mod releases;
 
