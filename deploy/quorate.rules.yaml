@@ -198,7 +198,7 @@ groups:
           description: Run `curl http://{{ $labels.instance }}/readyz`. It names the check that fails.
 
       - alert: QuorateKeyMissing
-        expr: quorate_keys_usable < quorate_keys_enabled
+        expr: quorate_keys_usable < quorate_keys_enabled unless quorate_votes_only == 1
         # Long enough for a node that starts to open its HSM.
         for: 15s
         labels: { severity: ticket }

@@ -111,6 +111,12 @@ pub struct NodeReport {
     pub silence: Option<Silence>,
     /// Whether it can sign with each enabled key.
     pub can_sign: BTreeMap<PublicKeyHash, bool>,
+    /// The keys for which it asks another signer.
+    #[serde(default)]
+    pub device_keys: BTreeSet<PublicKeyHash>,
+    /// Whether it has no keystore.
+    #[serde(default)]
+    pub votes_only: bool,
     /// The seconds since it has last passed `quorate drill`.
     #[serde(default)]
     pub drill_age_s: Option<u64>,
@@ -284,6 +290,11 @@ impl Facts {
         is_new && self.may_fail.is_none() && self.bootstrap_on.is_empty()
     }
 
+    /// Returns whether a node has a key in a device.
+    pub fn is_in_device(&self, key: &PublicKeyHash) -> bool {
+        self.nodes.iter().any(|node| node.device_keys.contains(key))
+    }
+
     pub(crate) fn own(&self) -> Option<&NodeReport> {
         self.nodes.iter().find(|node| self.me == Some(node.id))
     }
@@ -333,8 +344,16 @@ impl NodeReport {
         self.role != Role::Unknown
     }
 
+    /// Returns the enabled keys that it should sign with, and cannot.
+    pub fn lacks(&self) -> impl Iterator<Item = PublicKeyHash> {
+        self.can_sign.iter().filter(|(_, can)| !**can && !self.votes_only).map(|(key, _)| *key)
+    }
+
     /// Returns with how many of the enabled keys it can sign.
     pub(crate) fn keys(&self) -> String {
+        if self.votes_only {
+            return "votes only".to_owned();
+        }
         format!("{} of {}", self.can_sign.values().filter(|can| **can).count(), self.can_sign.len())
     }
 }

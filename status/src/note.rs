@@ -67,6 +67,8 @@ pub enum Fault {
     Setting { name: String, error: String },
     /// A keystore or a share cannot be used. The error says what to do.
     Keystore { error: String },
+    /// Others can ask the signer of its device. The error says what to do.
+    OpenSigner { error: String },
     /// The HTTPS certificate in this file ends soon. `hours` is the time left, or 0 if it has ended.
     Certificate { path: String, hours: u64 },
     /// The machine no longer has the address that the node listens on.
@@ -139,7 +141,7 @@ impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Setting { name, error } => write!(out, "the setting {name} has no effect now: {error}"),
-            Self::Keystore { error } => out.write_str(error),
+            Self::Keystore { error } | Self::OpenSigner { error } => out.write_str(error),
             Self::Certificate { path, hours: 0 } => {
                 write!(out, "the HTTPS certificate {path} has ended, so clients refuse it; renew it")
             }

@@ -125,7 +125,7 @@ pub struct OldNode {
     pub fingerprint: Fingerprint,
     /// Why it does not stop although it runs; `None` if no node was found at its address.
     pub runs: Option<String>,
-    /// Whether this cluster cannot order it to stop, because all its keys are shared.
+    /// Whether this cluster cannot order it to stop, because all its keys are shared or in devices.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_no_order: bool,
 }
@@ -179,7 +179,7 @@ impl OldNode {
                 .next("It signs too and you get slashed, unless you switch it off now."),
             None => problem(format!("may return at {address}, and is looked for there")).run(
                 match self.has_no_order {
-                    true => "Keep it off: with only shared keys, this cluster cannot stop it. Erase its disk, then run",
+                    true => "Keep it off: with only shared keys or devices, this cluster cannot stop it. Erase its disk, then run",
                     false => "Let it reach this cluster, which stops it permanently. If its disk is destroyed, run",
                 },
                 format!("quorate cluster forget {}", shell(&**address)),

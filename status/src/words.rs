@@ -36,3 +36,7 @@ pub(crate) fn count(number: impl Into<u64>, noun: &str) -> String {
 pub fn allow_peer(address: &Address) -> String {
     format!("ufw allow proto tcp from {} to any port {}", address.bare_host(), address.port())
 }
+
+/// What to do about a node without a signer for a key that is in a device.
+pub const NEEDS_DEVICE: &str = "the key is in a device, so it cannot be sent. If that machine has one too, run `quorate setup --signer \
+                                ADDRESS` there. If it only votes, run `quorate setup --signer none` there";

@@ -1,6 +1,7 @@
 //! The first conversation with Quorate, and the mistakes in it, on real nodes.
 
 mod connect;
+mod devices;
 mod drill;
 mod input;
 mod later;
@@ -33,6 +34,7 @@ const BAKER: &str = "
     Its ping URL [later]: «»";
 
 const SECRET: &str = "
+    Is the key in a device or an HSM? Then only press Enter.
     Its secret key (paste it; nothing is shown): «$SECRET»
       This is the right one.";
 
@@ -126,6 +128,7 @@ fn only_the_question_with_the_mistake_comes_again() {
         ... [later]: «hc-ping.com/1»
           this is not one URL ...
         Its ping URL [later]: «»
+        Is the key in a device or an HSM? Then only press Enter.
         Its secret key (paste it; nothing is shown): «$OTHER_SECRET»
           This is the key of $OTHER.
           Your baker signs with $BAKER. Paste that one.
@@ -229,7 +232,7 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
         The secret key of $KEY is in $DIR/1/.tezos-client. Use it? (yes/no): «yes»
         password of the key: «open»
           This is the right one.
-        The secret key of $COMPANION (paste it; nothing is shown): «$PASTED»
+        ... Enter. The secret key of $COMPANION (paste it; nothing is shown): «$PASTED»
           This is the right one.";
     site.run(1, "setup").play(&[GREETING, found, REQUESTS, ENROLL].concat());
     for key in [key.public_key(), companion.public_key()] {
@@ -252,7 +255,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
             "PKCS#11 library of your HSM (or Enter for none): «$MODULE» Label of its token: «t» Its PIN (nothing is shown; Enter for none): «pin-{pin}»"
         )
     };
-    let setup = site.run(1, "setup").play(GREETING).play(BAKER).play("... shown): «»").play(&hsm(9));
+    let setup = site.run(1, "setup").play(GREETING).play(BAKER).play("... shown): «» ... (yes/no): «no»").play(&hsm(9));
     setup
         .play("... correct the ... hsm.md.")
         .play(&hsm(1))

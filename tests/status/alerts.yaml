@@ -30,6 +30,21 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateDeactivated",alertstate="firing",job="quorate",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateNewProtocol",alertstate="firing",job="quorate",severity="ticket"}', value: 1 }
 
+  - name: one node has lost its device, and one only votes
+    interval: 15s
+    input_series:
+      - { series: 'quorate_keys_enabled{job="quorate",instance="n2"}', values: "1x8" }
+      - { series: 'quorate_keys_usable{job="quorate",instance="n2"}', values: "0x8" }
+      - { series: 'quorate_votes_only{job="quorate",instance="n2"}', values: "0x8" }
+      - { series: 'quorate_keys_enabled{job="quorate",instance="n3"}', values: "1x8" }
+      - { series: 'quorate_keys_usable{job="quorate",instance="n3"}', values: "0x8" }
+      - { series: 'quorate_votes_only{job="quorate",instance="n3"}', values: "1x8" }
+    promql_expr_test:
+      - expr: ALERTS{alertname="QuorateKeyMissing",alertstate="firing"}
+        eval_time: 1m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateKeyMissing",alertstate="firing",instance="n2",job="quorate",severity="ticket"}', value: 1 }
+
   - name: a stranger claims the key every five minutes
     interval: 15s
     input_series:

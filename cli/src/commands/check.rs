@@ -2,6 +2,7 @@
 
 pub(super) mod baker;
 mod cluster;
+pub(super) mod devices;
 pub(super) mod findings;
 mod machine;
 pub(super) mod wallets;
@@ -29,11 +30,13 @@ pub(super) struct Check {
 impl Check {
     pub(super) fn run(&self, file: &Path) -> Result<(), ExitError> {
         let mut findings = Findings::default();
-        let balancer = Balancer::read(&Machine { file: file.to_owned() }).ok().flatten();
+        let machine = &Machine { file: file.to_owned() };
+        let balancer = Balancer::read(machine).ok().flatten();
         let has_no_node =
             (file == Path::new(CONFIG) || balancer.is_some()) && file.try_exists().is_ok_and(|exists| !exists);
         if self.url.is_none() && !has_no_node {
             Machine::with(file, async |machine| {
+                devices::look(&mut findings, machine);
                 if let Some(status) = machine::look(&mut findings, machine).await {
                     cluster::look(&mut findings, machine, &status).await?;
                 }
@@ -42,9 +45,9 @@ impl Check {
         }
         runtime()?.block_on(async {
             match (&self.url, balancer) {
-                (Some(url), _) => baker::look_at(&mut findings, url).await?,
-                (None, Some(it)) => baker::look(&mut findings, &it, it.roster().await.as_ref()).await,
-                (None, None) if has_no_node => baker::look_at(&mut findings, &USUAL.to_string()).await?,
+                (Some(url), _) => baker::look_at(&mut findings, machine, url).await?,
+                (None, Some(it)) => baker::look(&mut findings, machine, &it, it.roster().await.as_ref()).await,
+                (None, None) if has_no_node => baker::look_at(&mut findings, machine, &USUAL.to_string()).await?,
                 (None, None) => {}
             }
             Ok::<_, ExitError>(())

@@ -67,8 +67,9 @@ fn node_address(text: &str) -> Result<Address, &'static str> {
 impl Connect {
     pub(super) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         let programs = Program::all();
+        let stoppable = Vec::from_iter(programs.iter().filter(|it| !it.is_one_of(&machine.signers())).cloned());
         if self.show {
-            show(&programs);
+            show(&stoppable);
             return Ok(());
         }
         let mut clients = Client::all(&programs, self.base_dir.as_deref())?;
@@ -95,7 +96,7 @@ impl Connect {
         self.start(machine, &balancer, &roster, &mut findings).await?;
         let url = balancer.url();
         let mut is_other = join_all(clients.iter().map(|it| it.has_other_chain(&roster))).await.into_iter();
-        let mut signers = programs.as_slice();
+        let mut signers = stoppable.as_slice();
         for client in clients.extract_if(.., |_| is_other.next() == Some(true)) {
             // Its baker may need one.
             signers = &[];
@@ -114,7 +115,7 @@ impl Connect {
             plan.finish(&mut findings);
         }
         note("");
-        baker::look(&mut findings, &balancer, Some(&roster)).await;
+        baker::look(&mut findings, machine, &balancer, Some(&roster)).await;
         findings.title = None;
         findings.print(true)?;
         if roster.nodes.len() > 1 {

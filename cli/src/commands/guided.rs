@@ -6,6 +6,7 @@
 mod alerts;
 mod baker;
 mod changes;
+mod device;
 pub(super) mod erase;
 pub(super) mod invite;
 pub(super) mod join;

@@ -57,7 +57,7 @@ pub(super) async fn create(node: &NodeProcess, secrets: impl Iterator<Item = &Se
     let config = Config::load(&node.config())?;
     let token = config.keystores.iter().find_map(|keystore| match keystore {
         KeystoreConfig::Pkcs11(token) => Some(token),
-        KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } => None,
+        KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => None,
     });
     let token = token.ok_or_else(|| ExitError::failed("node.toml has no token"))?;
     let mut token_config = token_config(token, &[], config.times.sign_timeout);

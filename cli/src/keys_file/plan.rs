@@ -149,7 +149,7 @@ mod tests {
             active_chains: [].into(),
             enrolled: Some(enrolled),
         };
-        KeyReports { applied: 1, keys: vec![key], bakers: Vec::new() }
+        KeyReports { applied: 1, keys: vec![key], ..KeyReports::default() }
     }
 
     fn key() -> tezos::PublicKey {
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn a_new_key_is_enrolled_with_the_declared_policy() {
         let wanted = file(&key(), MAINNET);
-        let none = KeyReports { applied: 0, keys: Vec::new(), bakers: Vec::new() };
+        let none = KeyReports::default();
         let steps = plan(&none, &wanted);
         let [Step { command: OperatorCommand::Enroll(enrollment), .. }] = steps.as_slice() else { panic!("{steps:?}") };
         assert_eq!(enrollment.generation, 0);

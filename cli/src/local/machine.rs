@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use node::config::{CONFIG, Config};
+use node::config::{CONFIG, Config, SignerAddress};
 use node::exit::{Exit, ExitError};
 use node::run::harden;
 use raft_store::data_dir::DataDir;
@@ -69,6 +69,11 @@ impl Machine {
 
     pub(crate) fn config(&self) -> Result<Config, ExitError> {
         Config::load(&self.file)
+    }
+
+    /// Returns the other signers that its node asks.
+    pub(crate) fn signers(&self) -> Vec<SignerAddress> {
+        self.config().iter().flat_map(Config::devices).map(|device| device.address.clone()).collect()
     }
 
     pub(crate) fn has_node(&self) -> bool {
@@ -186,6 +191,11 @@ impl Machine {
             }
         }
         Ok(())
+    }
+
+    pub(crate) async fn restart(&self) -> Result<(), ExitError> {
+        self.stop().await?;
+        self.start().await
     }
 
     /// Returns the last words of a node that is off, and its exit code.

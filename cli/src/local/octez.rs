@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::unistd::{Uid, User};
+use node::config::SignerAddress;
 use node::exit::ExitError;
+use node::keys::device::listeners::Listener;
 use tezos::printed::shell;
 
 use super::machine::run;
@@ -217,13 +219,33 @@ impl Program {
     pub(crate) fn address(&self) -> Option<String> {
         let protocol = self.words.iter().skip_while(|word| *word != "launch").nth(1)?;
         if protocol == "local" {
-            return self.option(["--socket", "-s"]).map(|path| format!("unix:{path}"));
+            let path = self
+                .option(["--socket", "-s"])
+                .map(PathBuf::from)
+                .or_else(|| Some(self.wallet.as_ref()?.join("socket")));
+            return path.map(|path| format!("unix:{}", path.display()));
         }
         let host = self.option(["--address", "-a"]).unwrap_or_else(|| "localhost".to_owned());
         let host = if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host };
         let scheme = if protocol == "https" { "https" } else { "http" };
         let usual = if protocol == "socket" { "7732" } else { "6732" };
         Some(format!("{scheme}://{host}:{}", self.option(["--port", "-p"]).as_deref().unwrap_or(usual)))
+    }
+
+    /// Returns whether it is one of the signers that the node of this machine asks. Such a one must keep running.
+    pub(crate) fn is_one_of(&self, signers: &[SignerAddress]) -> bool {
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let is_at = |signer: &SignerAddress| match (self.address(), signer, self.pid) {
+            (Some(own), SignerAddress::Unix(path), _) => {
+                own.strip_prefix("unix:").is_some_and(|own| real(own.as_ref()) == real(path))
+            }
+            _ if !signer.socket().is_some_and(|it| it.ip().is_loopback()) => false,
+            (_, _, Some(pid)) if Listener::of(pid).any(|it| it.is_at(signer)) => true,
+            (Some(own), ..) => signer.socket().is_some_and(|it| own.ends_with(&format!(":{}", it.port()))),
+            // Its address is in a file. While both are off, they may be the same.
+            (None, _, pid) => pid.is_none() && !Listener::all().iter().any(|it| it.is_at(signer)),
+        };
+        !self.is_baker && signers.iter().any(is_at)
     }
 
     /// Returns the command that stops it: a signer permanently, a baker until it is started.

@@ -122,6 +122,7 @@ impl Admin {
             staying.iter().map(|node| Member { address: node.address.clone(), fingerprint: node.fingerprint });
         let octez_node = self.config.octez_node.as_ref();
         let is_secret = octez_node.is_some_and(|node| node.may_be_secret());
+        let device_keys = status.nodes.iter().flat_map(|node| &node.device_keys).copied();
         Ok(Welcome {
             host: status.own_name().parse()?,
             name,
@@ -139,6 +140,7 @@ impl Admin {
             baker: self.config.baker,
             has_hsm: tokens(&self.config).next().is_some(),
             has_shares: !status.shared_keys.is_empty(),
+            device_keys: device_keys.filter(|key| status.enrolled.get(key).is_none_or(|key| key.enabled)).collect(),
         })
     }
 

@@ -31,6 +31,7 @@ pub(super) fn of(admin: &Admin) -> KeyReports {
     KeyReports {
         keys: reports.collect(),
         bakers: admin.config.signer.bakers.clone(),
+        signers: admin.config.devices().map(|device| device.address.clone()).collect(),
         applied: state.map_or(0, |state| state.applied().map_or(0, |id| id.index)),
     }
 }

@@ -77,7 +77,7 @@ pub fn check_no_token_has(key: PublicKeyHash, statuses: &[NodeKeyStatus]) -> Res
     match nodes.is_empty() {
         true => Ok(()),
         false => Err(format!(
-            "refused: {} has {key} in an HSM, whose signatures are not deterministic; use `--signatures \
+            "refused: {} has {key} in an HSM or a device, which cannot repeat a signature; use `--signatures \
              recorded`, or give that node the key as a key file or a sealed file",
             nodes.join(", ")
         )),

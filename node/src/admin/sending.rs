@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use rules::member::Fingerprint;
 use rules::state::NodeStatus;
 use status::NodeReport;
+use status::words::NEEDS_DEVICE;
 use tezos::PublicKeyHash;
 use tokio::task::spawn_blocking;
 
@@ -31,7 +32,7 @@ impl Admin {
             return Err("the nodes or keys have changed, so nothing was sent; run `quorate key send` again".to_owned());
         }
         let (mut failures, mut silent) = (Vec::new(), None);
-        for node in &voters {
+        for node in voters.iter().filter(|node| !node.votes_only) {
             let name = &node.name;
             for key in keys {
                 match self.send_key(node, *key).await {
@@ -46,8 +47,10 @@ impl Admin {
 
     async fn send_key(&self, to: &NodeReport, key: PublicKeyHash) -> Result<Result<(), String>, CallError> {
         let statuses = self.cluster.key_status(to.id, &[key], self.cluster.deadline()).await?;
-        if statuses.iter().all(|status| status.error.is_none()) {
-            return Ok(Ok(()));
+        let Some(error) = statuses.into_iter().find_map(|status| status.error) else { return Ok(Ok(())) };
+        // Also if this node still has a key file.
+        if self.observer.facts().is_in_device(&key) {
+            return Ok(Err(if to.device_keys.contains(&key) { error } else { NEEDS_DEVICE.to_owned() }));
         }
         // Also if this node still has the whole key: it must not reach one more machine.
         if self.observer.facts().shared_keys.contains(&key) {

@@ -32,7 +32,7 @@ pub struct BootstrapResponse {
 }
 
 /// `GET /keys`: every key that is enrolled or loaded.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeyReports {
     /// The index of the last entry that this node has applied.
     pub applied: u64,
@@ -41,6 +41,9 @@ pub struct KeyReports {
     /// The setting `bakers`.
     #[serde(default)]
     pub bakers: Vec<PublicKey>,
+    /// The other signers that this node asks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signers: Vec<crate::config::SignerAddress>,
 }
 
 /// One key.

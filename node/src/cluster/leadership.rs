@@ -1,4 +1,4 @@
-//! Transfers leadership: to a node that can do more or is nearer to the baker, and on request.
+//! Transfers leadership: to a node that can do more or is nearer to the baker, in turns, and on request.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,7 +11,7 @@ use rules::command::{FORMAT, OperatorCommand};
 use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-use super::capabilities::{better_leader, transfer_target};
+use super::capabilities::{better_leader, next_in_turn, transfer_target};
 use super::member::RaftNode;
 use super::requests::after;
 use super::rivals::MEETING_TIME;
@@ -57,24 +57,27 @@ const FORWARDING_MAX: Duration = Duration::from_millis(20);
 /// After this time, a leader tries again to move to the node that the baker asks.
 const RETURN_AFTER: Duration = Duration::from_secs(3600);
 
+/// The default of `turn_ms`, if a node has a device.
+const TURN: Duration = Duration::from_secs(3600);
+
 /// Runs until it is aborted.
 pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
     let inner = &cluster.0;
     let mut tick = interval(inner.times.heartbeat);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut better_since = None;
+    let (mut better_since, mut leads_since) = (None, Instant::now());
     loop {
         tick.tick().await;
         let is_candidate = inner.is_candidate(&raft_node);
         raft_node.raft.runtime_config().elect(is_candidate);
         if !inner.view.borrow().is_leader {
-            (*inner.asker.lock(), better_since) = (None, None);
+            (*inner.asker.lock(), better_since, leads_since) = (None, None, Instant::now());
             continue;
         }
         if cluster.continue_transfer(&raft_node).await {
             continue;
         }
-        match inner.next_leader(&mut better_since) {
+        match inner.next_leader(&mut better_since, leads_since.elapsed()) {
             Some((to, why)) => {
                 tracing::info!(to, "transferring leadership {why}");
                 cluster.start_transfer(&raft_node, to).await;
@@ -86,7 +89,7 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
 
 impl Inner {
     /// Returns the node that should lead instead of this one now, and why. Notes since when another can do more.
-    fn next_leader(&self, better_since: &mut Option<Instant>) -> Option<(u64, &'static str)> {
+    fn next_leader(&self, better_since: &mut Option<Instant>, led: Duration) -> Option<(u64, &'static str)> {
         let (own, last) = (self.own_capabilities(), *self.transfer.lock());
         let view = self.view.borrow();
         let followers = view.successors(&self.times, own.draining);
@@ -96,8 +99,13 @@ impl Inner {
         }
         // Without a key, every request for it fails. Any other reason can wait.
         let can_wait = own.can_sign.values().all(|can_sign| *can_sign);
+        let has_device = followers.values().chain([&own]).any(|node| !node.device_keys.is_empty());
+        let turn = self.times.turn_ms.map(Duration::from_millis).or_else(|| has_device.then_some(TURN));
+        let in_turn =
+            turn.filter(|turn| self.has_had(*turn, led)).and_then(|_| next_in_turn(view.me?, &own, &followers));
+        let in_turn = in_turn.map(|to| (to, "because it is the turn of that node"));
         if can_wait && last.is_some_and(|last| last.started.elapsed() < self.times.transfer_interval) {
-            return None;
+            return in_turn;
         }
         let better = better_leader(&own, &followers);
         // A far node that returns reaches one peer some round trips before the other, which is no reason.
@@ -107,7 +115,14 @@ impl Inner {
             .filter(|_| !can_wait || better_since.is_some_and(has_lasted))
             .or_else(|| transfer_target(&followers).filter(|_| view.is_leaving()));
         let nearer = || Some((self.nearer_leader(&view, &own, &followers)?, "to the node that the baker asks"));
-        better.map(|to| (to, "to a node that can do more")).or_else(nearer)
+        better.map(|to| (to, "to a node that can do more")).or_else(|| if turn.is_some() { in_turn } else { nearer() })
+    }
+
+    /// Returns whether a turn is over. It ends between two levels if there is a pause, so that no request waits.
+    fn has_had(&self, turn: Duration, led: Duration) -> bool {
+        let pause = self.times.deadline..self.times.deadline.saturating_mul(2);
+        let is_quiet = self.asked_at.lock().is_none_or(|at| pause.contains(&at.elapsed()));
+        led >= turn.saturating_add(if is_quiet { Duration::ZERO } else { turn.min(self.times.transfer_interval) })
     }
 
     /// Returns the far follower that gets all requests, if it can do as much as this node. It is the faster leader,
@@ -165,7 +180,9 @@ impl Inner {
             raft_node.reached_majority_at.set(Instant::now()).ok();
         }
         let since = raft_node.reached_majority_at.get();
-        let has_waited = since.is_some_and(|since| since.elapsed() >= MEETING_TIME);
+        // A node that only votes lets the others begin.
+        let later = self.times.election_max.saturating_mul(if self.capabilities.borrow().votes_only { 2 } else { 0 });
+        let has_waited = since.is_some_and(|since| since.elapsed() >= MEETING_TIME.saturating_add(later));
         raft_node.may_lead.fetch_or(has_waited, Ordering::Relaxed);
         has_waited
     }
@@ -207,6 +224,7 @@ impl Cluster {
     /// Notes a request that came through this follower, or directly.
     pub(crate) fn note_request(&self, follower: Option<u64>) {
         let (mut asker, now) = (self.0.asker.lock(), Instant::now());
+        *self.0.asked_at.lock() = Some(now);
         let is_same = |it: &Asker| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
         let first = asker.filter(is_same).map_or(now, |it| it.first);
         *asker = follower.map(|node| Asker { node, first, last: now });

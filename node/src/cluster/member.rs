@@ -21,7 +21,6 @@ use rules::names::Version;
 use rules::state::{NodeStatus, State};
 use tokio::time::Instant;
 
-use super::capabilities::SHARES_TAG;
 use super::progress::STUCK_TAG;
 use super::view::View;
 use super::{Inner, peer_timeout, state_check};
@@ -124,9 +123,7 @@ impl Inner {
         let mut more = self.more.lock().clone();
         let trusted = codec::encode(&self.peers.trusted_boots());
         more.extend(trusted.map(|trusted| (TRUSTED_TAG, trusted)));
-        if !capabilities.shares.is_empty() {
-            more.extend(codec::encode(&capabilities.shares).map(|shares| (SHARES_TAG, shares)));
-        }
+        capabilities.add_to(&mut more);
         if self.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk) {
             more.insert(STUCK_TAG, Vec::new());
         }

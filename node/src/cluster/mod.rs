@@ -117,6 +117,8 @@ struct Inner {
     rivals: rivals::Rivals,
     /// The follower through which the last requests to this leader came.
     asker: Mutex<Option<Asker>>,
+    /// When the last request came.
+    asked_at: Mutex<Option<Instant>>,
     /// When this node last tried to hand over to such a follower.
     nearer_at: Mutex<Option<Instant>>,
     /// The number of the last hello.
@@ -250,6 +252,14 @@ impl Cluster {
         self.0.key_holder.lock().take();
         self.0.store_last_signed();
         self.0.data_dir.close();
+    }
+
+    /// Returns whether this node, with these capabilities, leaves the keys that its device has failed to another node.
+    pub(crate) fn leaves_failed_keys(&self, own: &Capabilities) -> bool {
+        let view = self.0.view.borrow();
+        let mut peers = view.alive(peer_timeout(&self.0.times));
+        peers.retain(|id, _| !view.stuck.contains_key(id));
+        capabilities::leaves_failed_keys(own, &peers)
     }
 
     /// Returns whether this node, if it leads and cannot sign with `key`, will transfer leadership

@@ -79,6 +79,7 @@ impl Cluster {
             append_at: Mutex::new(Instant::now()),
             appending: tokio::sync::Semaphore::new(1),
             asker: Mutex::default(),
+            asked_at: Mutex::default(),
             nearer_at: Mutex::default(),
             sequence: Mutex::default(),
             tasks: Mutex::new(JoinSet::new()),

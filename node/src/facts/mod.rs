@@ -89,7 +89,10 @@ impl Observer {
         own.can_sign = enabled().map(|key| (key, own.can_sign.get(&key) == Some(&true))).collect();
         let backup = self.cluster.replica().and_then(|replica| replica.state().backup);
         let shared_keys = self.shared_keys(&view);
-        let old_nodes = self.old_nodes(!shared_keys.is_empty() && enabled().all(|key| shared_keys.contains(&key)));
+        let nodes = Vec::from_iter(members.iter().map(|(id, member)| self.node(&view, *id, member)));
+        let signs_no_order =
+            |key| shared_keys.contains(&key) || nodes.iter().any(|node| node.device_keys.contains(&key));
+        let old_nodes = self.old_nodes(enrolled.keys().copied().any(signs_no_order) && enabled().all(signs_no_order));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: view.cluster.map(hex::encode),
@@ -99,7 +102,7 @@ impl Observer {
             leader: view.leader,
             term: view.term,
             fsync_us: microseconds(view.last_fsync),
-            nodes: members.iter().map(|(id, member)| self.node(&view, *id, member)).collect(),
+            nodes,
             may_fail: view.may_fail(&own, times),
             backup_age_s: backup.map(|backup| system_clock()().as_secs().saturating_sub(backup.at_s)),
             old_nodes,
@@ -163,6 +166,8 @@ impl Observer {
             silence: call_error.as_deref().and_then(silence),
             error: facts.distrusts_us.clone().or(call_error),
             can_sign: capabilities.can_sign,
+            device_keys: capabilities.device_keys.into_keys().collect(),
+            votes_only: capabilities.votes_only,
             drill_age_s: facts.note.drill.passed_at_s.map(|at_s| system_clock()().as_secs().saturating_sub(at_s)),
             drill_failed: facts.note.drill.failed,
             draining: capabilities.draining,

@@ -93,7 +93,8 @@ impl Observer {
                 },
                 authorized_keys: key.policy.authorized_keys.iter().map(|it| it.hash()).collect(),
                 signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
-                    && !facts.shared_keys.contains(&key.hash),
+                    && !facts.shared_keys.contains(&key.hash)
+                    && !facts.is_in_device(&key.hash),
                 attested,
                 attested_s: key.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s),
             }

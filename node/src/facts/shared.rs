@@ -45,11 +45,11 @@ impl Observer {
         extra.collect()
     }
 
-    /// Only a whole key signs an order to stop.
-    pub(super) fn old_nodes(&self, has_only_shares: bool) -> Vec<OldNode> {
+    /// Neither a share nor a device signs an order to stop.
+    pub(super) fn old_nodes(&self, cannot_order: bool) -> Vec<OldNode> {
         let lost = self.cluster.replica().map(|replica| replica.state().lost_clusters.clone()).unwrap_or_default();
         let is_signed = |id: &str| lost.iter().any(|(cluster, it)| hex::encode(cluster) == id && !it.orders.is_empty());
         let nodes = self.cluster.old_nodes().into_iter();
-        nodes.map(|node| OldNode { has_no_order: has_only_shares && !is_signed(&node.cluster_id), ..node }).collect()
+        nodes.map(|node| OldNode { has_no_order: cannot_order && !is_signed(&node.cluster_id), ..node }).collect()
     }
 }

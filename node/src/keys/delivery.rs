@@ -171,7 +171,7 @@ fn shared(own: EphemeralPrivateKey, other: &[u8]) -> Result<Password> {
 fn key_files(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> {
     config.keystores.iter().filter_map(|keystore| match keystore {
         KeystoreConfig::File { dir, password } => Some((dir.as_path(), password)),
-        KeystoreConfig::Pkcs11(_) | KeystoreConfig::Sealed { .. } => None,
+        KeystoreConfig::Pkcs11(_) | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => None,
     })
 }
 
@@ -179,7 +179,7 @@ fn key_files(config: &Config) -> impl Iterator<Item = (&Path, &PasswordSource)> 
 pub fn tokens(config: &Config) -> impl Iterator<Item = &TokenSource> {
     config.keystores.iter().filter_map(|keystore| match keystore {
         KeystoreConfig::Pkcs11(token) => Some(token),
-        KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } => None,
+        KeystoreConfig::File { .. } | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_) => None,
     })
 }
 

@@ -8,8 +8,6 @@
 //!
 //! # To add a kind of keystore
 //!
-//! An example is a cloud service without a PKCS#11 library.
-//!
 //! 1. Write a file like `token.rs`, which implements `Signer` and `Keystore`. `Signer::deterministic` must return
 //!    `false`, unless every node always makes the same signature. A signer must give up after `sign_timeout`. While it
 //!    cannot sign, `Keystore::signer` must return an error, so that another node becomes the leader.
@@ -20,6 +18,7 @@
 
 pub mod credential;
 pub mod delivery;
+pub mod device;
 mod error;
 pub mod file;
 pub mod file_lock;
@@ -91,8 +90,8 @@ pub trait Keystore: Send + Sync {
     /// Returns which keys cannot sign, and why.
     fn problems(&self) -> KeystoreProblems;
 
-    /// Allows to try a rejected PIN once more, at the next [`Self::refresh`].
-    fn retry_pins(&self) -> Result<(), String>;
+    /// Allows to try a rejected PIN once more, at the next [`Self::refresh`], or a device that has failed.
+    fn try_again(&self) -> Result<(), String>;
 
     /// Opens the keystore again to find new keys. The receiver gets a value when that has succeeded
     /// or failed.

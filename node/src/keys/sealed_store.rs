@@ -96,7 +96,7 @@ impl Keystore for SealedKeys {
         self.opened.borrow().problems.clone()
     }
 
-    fn retry_pins(&self) -> Result<(), String> {
+    fn try_again(&self) -> Result<(), String> {
         self.pins.clear_rejected()
     }
 

@@ -86,7 +86,7 @@ impl Keystore for TokenKeys {
         self.describe(&self.module.status().borrow())
     }
 
-    fn retry_pins(&self) -> Result<(), String> {
+    fn try_again(&self) -> Result<(), String> {
         self.module.retry_pins()
     }
 

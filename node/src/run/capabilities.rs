@@ -77,6 +77,7 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
         // The only voter keeps serving until another one takes its place.
         draining: draining || (view.is_leaving() && view.voters.len() > 1),
         disk: run_blocking(|| cluster.data_dir().check_disk()),
+        votes_only: keyring.votes_only(),
         ..Capabilities::default()
     };
     if let Some(replica) = cluster.replica() {
@@ -91,6 +92,12 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
             capabilities.can_sign.insert(*hash, can_sign);
             capabilities.shares.extend(holding.map(|holding| (*hash, holding)));
         }
+    }
+    capabilities.add_devices(keyring);
+    let failed =
+        Vec::from_iter(capabilities.device_keys.iter().filter_map(|(key, failure)| failure.map(|_| (*key, false))));
+    if !failed.is_empty() && cluster.leaves_failed_keys(&capabilities) {
+        capabilities.can_sign.extend(failed);
     }
     capabilities
 }

@@ -14,6 +14,7 @@ use super::systemd;
 use crate::config::{Config, KeystoreConfig, PasswordSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::Keyring;
+use crate::keys::device::listeners::open_to_others;
 use crate::metrics::Faults;
 
 /// How often the files are looked for.
@@ -55,7 +56,7 @@ impl LateKeys {
         Ok(Self { config: config.into(), keyring: Arc::new(keyring.with_records(node)?), files, error })
     }
 
-    /// Opens the keystores again when their files have changed. Runs until it is aborted.
+    /// Opens the keystores again when their files have changed, and reports an open signer. Runs until it is aborted.
     pub(super) async fn watch(mut self, faults: Faults) {
         let mut opened_at = Instant::now();
         loop {
@@ -63,9 +64,10 @@ impl LateKeys {
             sleep(INTERVAL).await;
             let config = Arc::clone(&self.config);
             // Looking at a file can hang, for example on a network share.
-            let Ok(files) = spawn_blocking(move || files(&config)).await else {
+            let Ok((files, open)) = spawn_blocking(move || (files(&config), open_signer(&config))).await else {
                 return;
             };
+            faults.set("signers", open);
             let is_due = self.error.is_some() && opened_at.elapsed() > RETRY;
             if files == self.files && !is_due {
                 continue;
@@ -96,6 +98,12 @@ fn may_pass(error: &ExitError, config: &[KeystoreConfig]) -> bool {
     }
 }
 
+/// A signer may restart with other settings at any time.
+fn open_signer(config: &[KeystoreConfig]) -> Option<Fault> {
+    let (what, next) = config.iter().find_map(|keystore| open_to_others(&keystore.device()?.address))?;
+    Some(Fault::OpenSigner { error: format!("{what}. {next}") })
+}
+
 fn lacks_credential(config: &[KeystoreConfig]) -> bool {
     let mut secrets = config.iter().filter_map(KeystoreConfig::secret);
     secrets.any(|secret| {
@@ -107,7 +115,7 @@ fn lacks_credential(config: &[KeystoreConfig]) -> bool {
 fn files(config: &[KeystoreConfig]) -> Vec<Option<FileId>> {
     let paths = config.iter().flat_map(|keystore| {
         let module = match keystore {
-            KeystoreConfig::File { .. } => None,
+            KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => None,
             KeystoreConfig::Pkcs11(token) | KeystoreConfig::Sealed { token, .. } => Some(token.module.clone()),
         };
         let dir = keystore.dir().map(Path::to_owned);

@@ -336,8 +336,7 @@ impl SignPath {
         };
         context.entry = Some(permit.entry());
         let signing = self.sign_permit(permit, context);
-        let released =
-            self.metrics.time(Stage::Sign, signing).await.map_err(|error| self.cannot_sign(&error, context))?;
+        let released = self.metrics.time(Stage::Sign, signing).await?;
         Ok(context.release(&released, false, self.replica.auditor()))
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raft_store::replica::{Permit, Released};
 use rules::state::SignatureMode;
+use tezos::PublicKeyHash;
 use tezos::message::ConsensusMessage;
 
 use super::SignPath;
@@ -36,34 +37,47 @@ impl SignPath {
     }
 
     pub(super) fn signer(&self, mode: SignatureMode, context: &RequestContext<'_>) -> Result<Arc<dyn Signer>, Failed> {
-        let signer = self.keyring.signer(&context.request.key(), mode);
+        let key = context.request.key();
+        let signer = self.left_to_peer(&key).map_or_else(|| self.keyring.signer(&key, mode), Err);
         signer.map_err(|error| self.cannot_sign(&error, context))
     }
 
+    /// Returns the failure of the device with this key, if that of another node is asked first.
+    fn left_to_peer(&self, key: &PublicKeyHash) -> Option<SignError> {
+        let failure = self.keyring.device_failure(key)?;
+        // The failure may be newer than the capabilities.
+        let mut own = self.cluster.capabilities();
+        own.add_devices(&self.keyring);
+        self.cluster.leaves_failed_keys(&own).then_some(SignError { restarting: true, ..failure })
+    }
+
     /// Signs what a permit owns. A share cannot, but it has the proof of possession of its key.
-    pub(super) async fn sign_permit(
-        &self,
-        permit: Permit,
-        context: &RequestContext<'_>,
-    ) -> Result<Released, SignError> {
+    pub(super) async fn sign_permit(&self, permit: Permit, context: &RequestContext<'_>) -> Result<Released, Failed> {
         let key = context.request.key();
         if !self.keyring.is_shared(&key) {
             // Its signature is not recorded, and the signer need not be deterministic either.
-            let signer = self.keyring.signer(&key, SignatureMode::Recorded)?;
-            return signer.permit(permit).await;
+            let released = self.signer(SignatureMode::Recorded, context)?.permit(permit).await;
+            return released.map_err(|error| match self.keyring.device_keys().contains_key(&key) {
+                // No other device is asked for an operation that one has got.
+                true => self.failed(key, &error, error.restarting),
+                false => self.cannot_sign(&error, context),
+            });
         }
-        let share = self.keyring.shares(&key)?.pop();
+        let share = self.keyring.shares(&key).map_err(|error| self.cannot_sign(&error, context))?.pop();
         let proof = share.and_then(|share| permit.into_released(share.possession().clone()).ok());
-        proof.ok_or_else(SignError::wrong_signature)
+        proof.ok_or_else(|| self.cannot_sign(&SignError::wrong_signature(), context))
     }
 
     pub(super) fn cannot_sign(&self, error: &SignError, context: &RequestContext<'_>) -> Failed {
         let key = context.request.key();
-        Failed::CannotSign {
+        self.failed(
             key,
-            node: self.replica.node_id(),
-            reason: error.to_string(),
-            soon: error.restarting || self.cluster.would_transfer(&key),
-        }
+            error,
+            error.restarting || self.cluster.would_transfer(&key) || self.left_to_peer(&key).is_some(),
+        )
+    }
+
+    fn failed(&self, key: PublicKeyHash, error: &SignError, soon: bool) -> Failed {
+        Failed::CannotSign { key, node: self.replica.node_id(), reason: error.to_string(), soon }
     }
 }

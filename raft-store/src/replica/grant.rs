@@ -200,6 +200,11 @@ impl Grant {
         self.consensus.bytes()
     }
 
+    /// Returns the decoded message.
+    pub const fn consensus(&self) -> &ConsensusMessage {
+        &self.consensus
+    }
+
     /// Returns the key that is to sign.
     pub const fn key(&self) -> &PublicKey {
         &self.key

@@ -53,7 +53,8 @@ pub(super) fn diagnose(facts: &Facts, found: &[PublicKeyHash]) -> Vec<Problem> {
         all.push(problem.run("Check that it runs and uses this cluster. On its machine, run", "quorate check"));
     }
     all.extend(keys().find_map(new_protocol));
-    all.extend(keys().filter(|key| key.enabled).filter_map(|key| {
+    // Most devices sign no operations.
+    all.extend(keys().filter(|key| key.enabled && !facts.is_in_device(&key.hash)).filter_map(|key| {
         let command = voting_command(key.hash, &key.policy)?;
         let problem = Problem::new(Code::CannotVote, Cost::Little, format!("Your baker {} cannot vote", key.hash));
         Some(problem.run("To allow that and staking, run", command))
@@ -101,10 +102,16 @@ fn cause(facts: &Facts, key: &KeyFacts) -> Option<Problem> {
     }
     if !can_sign(facts, hash) {
         let problem = Problem::new(Code::KeyMissing, Cost::Now, format!("No node can sign with {hash}"));
-        let mut faults =
-            facts.answering().flat_map(|node| node.facts.note.faults.iter().map(move |fault| (node, fault)));
-        return Some(match faults.find(|(_, fault)| matches!(fault, Fault::Keystore { .. })) {
-            Some((node, fault)) => problem.next(format!("{} says: {fault}", node.name)),
+        let says = facts.answering().filter_map(|node| {
+            let fault = node.facts.note.faults.iter().find(|fault| matches!(fault, Fault::Keystore { .. }))?;
+            Some(format!("{} says: {fault}", node.name))
+        });
+        return Some(match says.reduce(|all, one| format!("{all}. {one}")) {
+            Some(says) => problem.next(says),
+            None if facts.voters().all(|node| node.votes_only) => problem.run(
+                "All nodes only vote. Start the signer of a device on one of them, as devices.md says, and run there",
+                "quorate setup --signer ADDRESS",
+            ),
             None => problem.run("To see why, run", "quorate key check"),
         });
     }

@@ -6,7 +6,7 @@ use rules::member::{DiskHealth, Power};
 use rules::state::NodeStatus;
 use tezos::printed::shell;
 
-use crate::words::{and, duration};
+use crate::words::{NEEDS_DEVICE, and, capital, duration};
 use crate::{Code, Cost, Facts, Fault, NodeReport, Problem, Role, Silence, Stuck};
 
 /// A client counts as a load balancer after this number of health checks.
@@ -37,9 +37,14 @@ pub(super) fn diagnose(facts: &Facts) -> Vec<Problem> {
         all.push(problem.run("An election takes a second. If this stays, run on each node", "journalctl -u quorate"));
     } else if all.is_empty() && facts.has_no_spare() && !facts.settling && has_signers(facts) {
         let problem = Problem::new(Code::NoSpare, cost, "No node may fail");
-        all.push(
-            problem.run("Keep all nodes running. To see whether a key or a share is missing, run", "quorate key check"),
-        );
+        all.push(match *Vec::from_iter(facts.voters().filter(|node| !node.votes_only)) {
+            [only] => problem.next(format!(
+                "Only {} has keys. Give a second node a keystore too. For a device, run `quorate setup --signer ADDRESS` there.",
+                only.name
+            )),
+            _ => problem
+                .run("Keep all nodes running. To see whether a key or a share is missing, run", "quorate key check"),
+        });
     }
     all.extend(balancers(facts, &well));
     all.extend(facts.answering().flat_map(|node| risks(facts, node)));
@@ -103,7 +108,7 @@ fn cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
     }
     let cut = facts.answering().filter(|from| node.votes && from.facts.unreachable.contains(&node.id));
     let cut = and(cut.map(|from| &from.name));
-    let lacks = node.can_sign.iter().filter(|(key, can)| !**can && can_sign(facts, **key)).count();
+    let lacks = node.lacks().filter(|key| can_sign(facts, *key)).count();
     Some(match node.facts.stuck.filter(|_| node.votes) {
         _ if let Some(moved) = moved(node, cost) => moved,
         Some(Stuck::Disk) => problem(Code::DiskHangs, "answers, but its disk or its audit file hangs")
@@ -124,6 +129,12 @@ fn cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
                 problem(Code::KeyMissing, &format!("cannot sign with {lacks} of {} keys", node.can_sign.len()));
             match node.facts.note.faults.iter().find(|fault| matches!(fault, Fault::Keystore { .. })) {
                 Some(fault) => problem.next(format!("It says: {fault}")),
+                None if node.lacks().any(|key| node.device_keys.contains(&key)) => {
+                    problem.run("To see why, run", "quorate key check")
+                }
+                None if node.lacks().any(|key| facts.is_in_device(&key)) => {
+                    problem.next(format!("{}.", capital(NEEDS_DEVICE)))
+                }
                 None => problem.run(
                     "`quorate key check` says why. If it lacks a key that is not shared, run on a node that has it",
                     "quorate key send",

@@ -65,7 +65,7 @@ fn faults(facts: &Facts) -> Vec<Problem> {
     let mut all = BTreeMap::<&Fault, Vec<&str>>::new();
     for node in facts.nodes.iter().filter(|node| node.answers()) {
         // These are the cause of another problem, and stand there.
-        let lacks_key = node.can_sign.values().any(|can| !can);
+        let lacks_key = node.lacks().next().is_some();
         let is_cause =
             |fault: &Fault| *fault == Fault::AddressGone || lacks_key && matches!(fault, Fault::Keystore { .. });
         for fault in node.facts.note.faults.iter().filter(|fault| !is_cause(fault)) {
@@ -85,6 +85,10 @@ pub(super) fn fault(fault: &Fault, nodes: &[&str]) -> Problem {
                 if name == "octez_node" { " While such a node leads, nobody looks for another signer." } else { "" };
             problem(Code::Setting, Cost::Later)
                 .next(format!("Correct it in node.toml, or start what it names.{effect}"))
+        }
+        Fault::OpenSigner { error } => {
+            Problem::new(Code::Setting, Cost::Later, format!("On {}, a baker can go around Quorate", and(nodes)))
+                .next(error)
         }
         Fault::Keystore { .. } | Fault::AddressGone | Fault::Other => problem(Code::Setting, Cost::Later),
     }

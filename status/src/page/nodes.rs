@@ -27,7 +27,7 @@ pub(super) fn section(status: &Status) -> Markup {
                                 @if let Some(ms) = node.hello_ms.filter(|_| !node.answers()) { small { "for " (duration(ms / 1000)) } }
                             }
                             td { @if let Some(us) = node.facts.note.fsync_us.filter(|_| node.answers()) { (time(us)) } }
-                            td.bad[node.can_sign.values().any(|can| !can)] { @if node.answers() { (node.keys()) } }
+                            td.bad[node.lacks().next().is_some()] { @if node.answers() { (node.keys()) } }
                         }
                     }
                 }
@@ -51,6 +51,7 @@ fn state(node: &NodeReport) -> &'static str {
         _ if node.draining => "stopping",
         _ if !node.votes => "joining",
         Role::Leader => "leader",
+        Role::Follower if node.votes_only => "voter",
         Role::Follower => "follower",
     }
 }

@@ -87,6 +87,8 @@ pub(crate) fn healthy(size: u8) -> Facts {
             silence: None,
             can_sign: [(hash(0), true)].into(),
             drill_age_s: None,
+            device_keys: [].into(),
+            votes_only: false,
             drill_failed: false,
             draining: false,
             power: Power::Unknown,

@@ -49,7 +49,7 @@ fn a_recovery_asks_for_every_key_in_a_directory_of_backups() {
     let recovered = "
         ... The secret key of $BAKER (paste it; nothing is shown): «$SECRET» This is the right one.
         The backup also has $OTHER. Add its secret key now? (yes/no): «yes»
-        The secret key of $OTHER (paste it; nothing is shown): «$OTHER_SECRET» This is the right one.
+        ... Enter. The secret key of $OTHER (paste it; nothing is shown): «$OTHER_SECRET» This is the right one.
         ... delete their disks? (yes/no): «yes» ... Waiting for them.";
     let words = "setup --backup ../1/backups --octez-node 10.0.0.10 --baker $BAKER --heartbeat-url later";
     site.run(4, words).play(recovered).press_ctrl_c();

@@ -18,14 +18,14 @@ use super::findings::{Findings, found};
 use super::wallets;
 use crate::commands::key::old_signer::NO_KEY;
 use crate::local::balancer::{Balancer, get};
-use crate::local::machine::PAUSE;
+use crate::local::machine::{Machine, PAUSE};
 use crate::local::network::address_towards;
 
 /// How long a port may take to answer, and HAProxy to notice a node.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Checks the signer at a typed address.
-pub(super) async fn look_at(findings: &mut Findings, typed: &str) -> Result<(), ExitError> {
+pub(super) async fn look_at(findings: &mut Findings, machine: &Machine, typed: &str) -> Result<(), ExitError> {
     let full = if typed.contains("://") { typed.to_owned() } else { format!("http://{typed}") };
     let full = full.trim_end_matches('/').replace("//localhost:", "//127.0.0.1:");
     // The address in a wallet ends with its key.
@@ -38,13 +38,18 @@ pub(super) async fn look_at(findings: &mut Findings, typed: &str) -> Result<(), 
     let next = "If you have no cluster yet, run `quorate setup` on its first machine. Otherwise start your load balancer,\n\
                 or get one with the address of a node";
     if answers(findings, base, (next, "quorate connect ADDRESS")).await {
-        wallets::look(findings, base, given).await;
+        wallets::look(findings, machine, base, given).await;
     }
     Ok(())
 }
 
 /// Checks the load balancer of `quorate connect`, and the way to each node.
-pub(in crate::commands) async fn look(findings: &mut Findings, balancer: &Balancer, roster: Option<&Roster>) {
+pub(in crate::commands) async fn look(
+    findings: &mut Findings,
+    machine: &Machine,
+    balancer: &Balancer,
+    roster: Option<&Roster>,
+) {
     if roster.is_some_and(|it| it.keys.is_empty()) {
         let next = "If you have moved back to another signer, that is right. Otherwise, finish what you have begun on a node.\n\
                     `quorate check` there says what is next.";
@@ -54,7 +59,7 @@ pub(in crate::commands) async fn look(findings: &mut Findings, balancer: &Balanc
             .await
             .is_ok_and(|it| it.body.contains(UNKNOWN_KEY_MARK))
         {
-            wallets::look(findings, &balancer.url(), None).await;
+            wallets::look(findings, machine, &balancer.url(), None).await;
         }
         return;
     }
@@ -79,7 +84,7 @@ pub(in crate::commands) async fn look(findings: &mut Findings, balancer: &Balanc
         findings.add("", [problem.run(next, "quorate connect ADDRESS")]);
     }
     if is_up {
-        wallets::look(findings, &url, None).await;
+        wallets::look(findings, machine, &url, None).await;
     }
 }
 

@@ -1,9 +1,11 @@
 //! The problems that the node knows, and what only a command can find out about the cluster.
 
+use node::admin::KeyReports;
 use node::exit::ExitError;
+use node::keys::device::listeners::open_to_others;
 use node::octez_node::OctezNode;
 use status::words::{and, capital, duration};
-use status::{Code, Cost, NodeReport, Status, needed_keys};
+use status::{Code, Cost, NodeReport, Problem, Status, needed_keys};
 use tezos::{ChainId, PublicKeyHash};
 
 use super::findings::{Findings, found};
@@ -46,12 +48,14 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
                 failed.map(|error| found(Cost::Later, format!("Nothing compares your keys with the chain: {error}")));
             findings.add("the octez-node answers, and is synced", failed);
         }
-        let old = old_signer::check_off(&[], &enabled, &reports).await.err();
-        let old = old.and_then(|error| Some(found(Cost::Stake, error.what.lines().next()?)));
-        let old = old
-            .or_else(|| old_signers(&Program::find(machine.is_service()), &enabled).next().map(|(_, problem)| problem));
-        findings
-            .add("no signer at the usual ports of this machine, in its processes or in its units has your keys", old);
+        // An open signer of this node is listed already, and ends the search.
+        if reports.signers.iter().all(|it| open_to_others(it).is_none()) {
+            let old = old_signer(machine, status, &reports, &enabled).await;
+            findings.add(
+                "no signer at the usual ports of this machine, in its processes or in its units has your keys",
+                old,
+            );
+        }
         if status.nodes.len() > 1 {
             findings.notes.push(drills(status));
             problems.extend(status.nodes.iter().filter(|node| node.drill_failed).map(|NodeReport { name, .. }| {
@@ -69,6 +73,29 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
         findings.add("", hints);
     }
     Ok(())
+}
+
+async fn old_signer(
+    machine: &Machine,
+    status: &Status,
+    reports: &KeyReports,
+    keys: &[PublicKeyHash],
+) -> Option<Problem> {
+    let mut programs = Program::find(machine.is_service());
+    programs.retain(|it| !it.is_one_of(&reports.signers) && !it.is_one_of(&machine.signers()));
+    let mut old = match old_signer::check_off(&[], keys, reports).await {
+        Err(error) => found(Cost::Stake, error.what.lines().next()?),
+        Ok(()) => old_signers(&programs, keys).next()?.1,
+    };
+    if reports.keys.iter().any(|key| !key.loaded && status.is_in_device(&key.public_key_hash)) {
+        let own = match reports.signers.first() {
+            Some(address) => format!("let it listen only at {address}"),
+            None => "move it as devices.md says, and run `quorate setup --signer ADDRESS`".to_owned(),
+        };
+        let otherwise = if old.next.is_empty() { "" } else { " Otherwise:\n" };
+        old.next = format!("If it is meant for the device of this node, keep it: {own}.{otherwise}{}", old.next);
+    }
+    Some(old)
 }
 
 /// Says when each node has last passed a drill.

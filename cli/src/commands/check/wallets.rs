@@ -9,12 +9,13 @@ use tezos::printed::shell;
 
 use super::findings::{Findings, found};
 use crate::local::balancer::get;
+use crate::local::machine::Machine;
 use crate::local::octez::{Line, Program, owner};
 use crate::local::wallets::{Alias, Signs, Wallet};
 
 /// `base` is the address of the load balancer, and `given` a key that the baker asks for.
-pub(super) async fn look(findings: &mut Findings, base: &str, given: Option<PublicKeyHash>) {
-    let programs = Program::all();
+pub(super) async fn look(findings: &mut Findings, machine: &Machine, base: &str, given: Option<PublicKeyHash>) {
+    let mut programs = Program::all();
     let (mut wallets, mut unread) = (Vec::new(), Vec::new());
     for wallet in clients(&programs) {
         match wallet.aliases() {
@@ -60,6 +61,7 @@ pub(super) async fn look(findings: &mut Findings, base: &str, given: Option<Publ
     if !wallets.is_empty() || !bypassing.is_empty() {
         findings.add("no wallet here bypasses Quorate", bypassing);
     }
+    programs.retain(|it| !it.is_one_of(&machine.signers()));
     findings.add("no signer here has these keys", old_signers(&programs, &Vec::from_iter(enrolled)).map(|(_, it)| it));
     let asked = BTreeSet::from_iter(aliases().filter(|it| is_ours(it)).map(|it| it.key).chain(given));
     if !asked.is_empty() {

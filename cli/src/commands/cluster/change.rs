@@ -204,7 +204,9 @@ impl Progress {
                 continue;
             }
             lines.push(format!("node {id} has a copy of the log, and votes"));
-            if reported_keys(status, node) {
+            if node.votes_only {
+                lines.push(format!("node {id} has no keystore, so it only votes"));
+            } else if reported_keys(status, node) {
                 let keys = node.can_sign.len();
                 let usable = node.can_sign.values().filter(|can_sign| **can_sign).count();
                 lines.push(format!("node {id} can sign with {usable} of {keys} keys"));

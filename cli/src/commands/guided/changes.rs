@@ -38,6 +38,11 @@ pub(super) async fn check_restart(status: &Status, field: &str, new: &str, yes: 
         let what = format!("another node is called {new}. Choose a different --name.");
         return Err(ExitError::failed(what));
     }
+    check_spare(status, yes).await
+}
+
+/// Asks before a node restarts that the others need.
+pub(super) async fn check_spare(status: &Status, yes: bool) -> Result<(), ExitError> {
     let is_needed = status.may_fail == Some(0) && status.nodes.len() > 1;
     let question = "No node may fail now, so signing may stop while this one restarts. Continue?";
     talk::require(question, yes || !is_needed, "nothing was changed.").await

@@ -158,7 +158,9 @@ fn erase_settings(machine: &Machine, config: &Config, keys: &[(PublicKeyHash, Pa
             Some(secret) => line(&format!("Kept: the password or PIN in {secret}.")),
             None => {}
         }
-        if !matches!(keystore, KeystoreConfig::File { .. }) {
+        if let Some(device) = keystore.device() {
+            line(&format!("Kept: the keys of the signer at {}. Stop it, and unplug its device.", device.address));
+        } else if !matches!(keystore, KeystoreConfig::File { .. }) {
             line("Kept: the keys in your HSM or TPM. Only its own tools delete them.");
         }
     }

@@ -223,7 +223,12 @@ async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, 
 
 async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: &str) -> Result<(), ExitError> {
     let (keys, _) = keys::enabled(machine).await?;
-    let secret = match keys.iter().filter(|key| !status.shared_keys.contains(key)).count() {
+    // Keys that are not enrolled yet may be sent after this yes.
+    let has_others =
+        machine.node()?.keys().await?.keys.iter().any(|key| key.loaded && !status.is_in_device(&key.public_key_hash));
+    let secret = match keys.iter().filter(|key| !status.shared_keys.contains(key) && !status.is_in_device(key)).count()
+    {
+        0 if status.nodes.iter().any(|node| !node.device_keys.is_empty()) && !has_others => "a vote",
         0 if !keys.is_empty() => "a vote but no share",
         count => number(count.max(1), "your secret key", "your secret keys"),
     };
@@ -247,7 +252,10 @@ async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: 
 /// Says how many nodes may fail, once they have told each other about their new keys.
 pub(in crate::commands) async fn show_summary(machine: &Machine) -> Result<(), ExitError> {
     let is_best = |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
-    note(&machine.status_when(Duration::from_secs(10), is_best).await?.summary());
+    let status = machine.status_when(Duration::from_secs(10), is_best).await?;
+    note(&status.summary());
+    let no_spare = status.problems().into_iter().find(|it| it.code == status::Code::NoSpare && it.commands.is_empty());
+    no_spare.inspect(|problem| note(&problem.next));
     Ok(())
 }
 

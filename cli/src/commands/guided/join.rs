@@ -19,6 +19,7 @@ use status::words::duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
+use super::device::{self, Choice};
 use super::place::{self, Place};
 use super::talk::{self, ADDING};
 use super::{old_node, secrets, settings};
@@ -39,6 +40,10 @@ pub(in crate::commands) struct Join {
     code: Vec<String>,
     #[command(flatten)]
     place: Place,
+    /// If the keys of the cluster are in devices: the address of the signer on this machine, such as
+    /// `http://127.0.0.1:20190`. With `none`, this machine only votes
+    #[arg(long, value_name = "ADDRESS")]
+    signer: Option<Choice>,
     /// Change an existing node.toml, and put the old node of this machine aside, without a question
     #[arg(long)]
     yes: bool,
@@ -110,6 +115,18 @@ impl Join {
     }
 
     async fn create(&self, machine: &Machine, way: &Way, welcome: &Welcome, address: IpAddr) -> Result<(), ExitError> {
+        let keys = Vec::from_iter(welcome.device_keys.iter().copied());
+        let must_ask = !keys.is_empty() && self.signer.is_none() && machine.signers().is_empty();
+        if must_ask && talk::is_script() {
+            return Err(talk::missing("--signer ADDRESS, or --signer none if this machine has no device"));
+        }
+        if keys.is_empty() && matches!(self.signer, Some(Choice::At(_))) {
+            return Err(ExitError::failed(format!(
+                "{} knows no key in a device. Join without --signer. When the keys are enrolled,\n\
+                 run here: quorate setup --signer ADDRESS",
+                welcome.host
+            )));
+        }
         if !machine.file.exists() {
             let chain = octez_node(welcome, &way.host).await;
             let urls = (chain.as_ref(), welcome.heartbeat_url.as_ref());
@@ -125,13 +142,19 @@ impl Join {
         if let Some(old) = machine.create(&welcome.members).await? {
             talk::put_aside(&old);
         }
+        let question = "This cluster signs with devices. A machine without one only votes.\nIs the key in a device on this machine?";
+        if must_ask && !device::ask(machine, question, &keys).await? {
+            Choice::VotesOnly.apply(machine, &[], true).await?;
+        } else if let Some(choice) = &self.signer {
+            choice.apply(machine, &keys, true).await?;
+        }
         if welcome.has_shares {
             note(&format!(
                 "{} has a share of a key. This machine needs its own, from a new split: see shared-key.md.",
                 welcome.host
             ));
         }
-        if welcome.has_hsm && !talk::is_script() {
+        if welcome.has_hsm && !talk::is_script() && !machine.config()?.keystores.is_empty() {
             note(&format!("{} signs with an HSM. Its PIN stays there.", welcome.host));
             if !secrets::connect_hsm(machine).await? {
                 note("This machine votes, but cannot sign with the keys in that HSM.");
@@ -249,13 +272,15 @@ async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError
         (0, false) => note(&format!("Now answer the question on {}.", welcome.host)),
         (0, true) => {
             // The script continues with a cluster that is ready. A key in an HSM may never come, and no share does.
-            let has_keys =
-                |status: &Status| status.nodes.iter().flat_map(|node| node.can_sign.values()).all(|can| *can);
+            let has_keys = |status: &Status| status.nodes.iter().all(|node| node.lacks().next().is_none());
+            let has_spare = |status: &Status| {
+                status.may_fail > Some(0) || status.nodes.iter().filter(|it| !it.votes_only).count() < 2
+            };
             let is_ready = |status: &Status| {
                 let all_vote = status.me.is_some() && status.nodes.iter().all(|node| node.votes && node.status.stays());
                 all_vote
                     && !status.settling
-                    && (welcome.has_hsm || welcome.has_shares || has_keys(status) && status.may_fail > Some(0))
+                    && (welcome.has_hsm || welcome.has_shares || has_keys(status) && has_spare(status))
             };
             let status = machine.status_when(ADDING, is_ready).await?;
             if !is_ready(&status) {

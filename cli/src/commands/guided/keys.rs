@@ -27,8 +27,16 @@ use crate::local::terminal;
 use crate::local::wallets::Wallet;
 use status::words::and;
 
-const IS_OFF: &str =
-    "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?";
+fn is_off(machine: &Machine) -> &'static str {
+    match machine.signers().is_empty() {
+        true => {
+            "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?"
+        }
+        false => {
+            "\nIf a baker has this key, or asks its device or another signer directly, you get slashed.\nIs each such way closed, also after a reboot?"
+        }
+    }
+}
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Add {
@@ -67,14 +75,14 @@ impl Add {
         let mut baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
         baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
         self.check_rivals(machine, &baker.hashes()).await?;
-        self.secrets.store(machine, &mut baker, &[]).await?;
+        self.secrets.store(machine, &mut baker, &[], self.yes).await?;
         if baker.keys.is_empty() {
             note("There is no key to add. `quorate key list` shows the enrolled ones.");
             return send(machine, &[], self.yes).await;
         }
         baker.authorized = requests::authorized(machine, &baker, (&self.authorized_key, self.yes)).await?;
-        if !self.is_free(&chain, &baker).await? {
-            self.wait_until_free("", &chain, &baker).await?;
+        if !self.is_free(machine, &chain, &baker).await? {
+            self.wait_until_free(machine, "", &chain, &baker).await?;
         }
         self.enroll(machine, &chain, &baker).await?;
         let sent = send(machine, &[], self.yes).await;
@@ -110,9 +118,9 @@ impl Add {
     }
 
     /// Returns whether the chain and the operator both say that no other signer uses the keys.
-    pub(super) async fn is_free(&self, chain: &OctezNode, baker: &Baker) -> Result<bool, ExitError> {
+    pub(super) async fn is_free(&self, machine: &Machine, chain: &OctezNode, baker: &Baker) -> Result<bool, ExitError> {
         match other_signer(chain, &baker.hashes(), self.yes).await? {
-            None => talk::agrees(IS_OFF, self.yes).await,
+            None => talk::agrees(is_off(machine), self.yes).await,
             Some(other) if self.yes || talk::is_script() => Err(not_enrolled(&other)),
             Some(other) => {
                 talk::remark(&format!(
@@ -124,10 +132,18 @@ impl Add {
         }
     }
 
-    pub(super) async fn wait_until_free(&self, ready: &str, chain: &OctezNode, baker: &Baker) -> Result<(), ExitError> {
+    pub(super) async fn wait_until_free(
+        &self,
+        machine: &Machine,
+        ready: &str,
+        chain: &OctezNode,
+        baker: &Baker,
+    ) -> Result<(), ExitError> {
         let has_key = |program: &Program| {
             let aliases = program.wallet.clone().and_then(|dir| Wallet(dir).aliases()).unwrap_or_default();
-            (program.pid.is_some() || program.is_enabled) && aliases.iter().any(|it| baker.hashes().contains(&it.key))
+            (program.pid.is_some() || program.is_enabled)
+                && !program.is_one_of(&machine.signers())
+                && aliases.iter().any(|it| baker.hashes().contains(&it.key))
         };
         let mut here = Vec::from_iter(Program::all().into_iter().filter(has_key).map(|it| (!it.is_baker, it.stop())));
         here.sort();
@@ -147,7 +163,7 @@ impl Add {
             terminal::discard_input();
         }
         talk::require(
-            IS_OFF,
+            is_off(machine),
             self.yes,
             "the key is not enrolled. When the old signer is off, run the same command again.",
         )
@@ -226,9 +242,13 @@ pub(in crate::commands) async fn send(
     if !print_missing(&node, &shared).await {
         failures.push("no share is ever sent. Import each one on its own node.".to_owned());
     }
+    let (in_devices, keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| status.is_in_device(key));
+    if !print_missing(&node, &in_devices).await {
+        failures.push("the key is enrolled, but each node above needs a working device, or must only vote.\nQuorate stores nothing of such a key, so it cannot send it.".to_owned());
+    }
     let (mut lacking, mut wanted) = (Vec::new(), BTreeSet::new());
     for report in node.key_status(&keys).await? {
-        let Some(other) = status.nodes.iter().find(|node| node.id == report.node) else {
+        let Some(other) = status.nodes.iter().find(|node| node.id == report.node && !node.votes_only) else {
             continue;
         };
         let missing = report.keys.iter().filter(|key| key.error.is_some());
@@ -246,6 +266,9 @@ pub(in crate::commands) async fn send(
     }
     let keys = Vec::from_iter(wanted);
     let nodes: Vec<_> = lacking.iter().map(|node| node.fingerprint).collect();
+    if !nodes.is_empty() && machine.config()?.keystores.is_empty() {
+        return Err(ExitError::failed("this node only votes. Run `quorate key send` on one that has the keys."));
+    }
     if !nodes.iter().all(|node| confirmed.contains(node)) {
         let names = and(lacking.iter().map(|node| format!("{} at {}", node.name, node.address.short())));
         let question =

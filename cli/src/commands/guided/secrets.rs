@@ -1,4 +1,5 @@
-//! Gets the secret keys of a baker into this node: from files, from the terminal, or by a connection to an HSM.
+//! Gets the secret keys of a baker into this node: from files, from the terminal, or by a connection to an HSM or a
+//! device.
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,7 @@ use toml::Value;
 use zeroize::Zeroizing;
 
 use super::baker::Baker;
+use super::device::{self, Choice};
 use super::settings;
 use super::talk::{self, remark};
 use crate::commands::key::secret_input::SecretInput;
@@ -19,6 +21,8 @@ use crate::commands::key::secret_text::continues;
 use crate::local::machine::{Machine, run_with};
 use crate::local::output;
 use crate::local::wallets::Wallet;
+
+const IN_DEVICE: &str = "Is the key in a device, such as TezSign or a Ledger, or behind Signatory?";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Secrets {
@@ -28,6 +32,10 @@ pub(super) struct Secrets {
     /// File with the password of an `encrypted:` key, or with several in lines
     #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
     password_file: Option<PathBuf>,
+    /// If the key is in a device: the address of its signer on this machine, such as `http://127.0.0.1:20190`. With `none`,
+    /// `setup` lets a node of a cluster only vote
+    #[arg(long, value_name = "ADDRESS")]
+    pub(super) signer: Option<Choice>,
 }
 
 impl Secrets {
@@ -38,6 +46,7 @@ impl Secrets {
         machine: &Machine,
         baker: &mut Baker,
         backup: &[PublicKeyHash],
+        yes: bool,
     ) -> Result<(), ExitError> {
         let texts = self.secret_key_file.iter().map(|path| {
             let path = if path.is_dir() { &path.join("secret_keys") } else { path };
@@ -53,10 +62,21 @@ impl Secrets {
             let without = format!("Before {hash} is active, run `quorate key add`.");
             (*hash, pending.map(|_| (format!("{hash} is not active yet. Add it now?"), without)))
         }));
-        for (hash, optional) in own.into_iter().chain(others) {
+        let all = Vec::from_iter(own.iter().chain(&others).map(|(hash, _)| *hash));
+        match &self.signer {
+            Some(Choice::At(address)) => device::connect(machine, address, &all, yes).await?,
+            Some(Choice::VotesOnly) if !all.is_empty() => {
+                return Err(ExitError::failed(
+                    "a node that only votes cannot add a key. Run this on a machine with a device.",
+                ));
+            }
+            Some(Choice::VotesOnly) | None => {}
+        }
+        for (done, (hash, optional)) in own.into_iter().chain(others).enumerate() {
             if is_loaded(machine, hash).await? {
                 continue;
             }
+            let rest = all.get(done..).unwrap_or_default();
             let found = texts.iter().map(|text| self.find(text, None, hash)).reduce(Result::or);
             match found {
                 Some(Ok(secret)) => import(machine, &secret)?,
@@ -69,9 +89,14 @@ impl Secrets {
                 Some(Err(error)) if optional.is_none() => {
                     return Err(ExitError::new(error.exit, format!("--secret-key-file: {error}")));
                 }
+                None if talk::is_script() && self.signer.is_some() => {
+                    return Err(ExitError::failed(format!(
+                        "that signer does not have {hash}. Unlock it there, and try again."
+                    )));
+                }
                 None if talk::is_script() => return Err(talk::missing("--secret-key-file FILE")),
-                _ if is_only => self.ask(machine, hash, "Its secret key").await?,
-                _ => self.ask(machine, hash, &format!("The secret key of {hash}")).await?,
+                _ if is_only => self.ask(machine, hash, rest, "Its secret key").await?,
+                _ => self.ask(machine, hash, rest, &format!("The secret key of {hash}")).await?,
             }
         }
         Ok(())
@@ -81,7 +106,14 @@ impl Secrets {
         SecretInput::find(text, name, key, self.password_file.as_deref(), "")
     }
 
-    async fn ask(&self, machine: &Machine, key: PublicKeyHash, what: &str) -> Result<(), ExitError> {
+    /// Asks for one key. A device may have all that are `left`, of which this is the first.
+    async fn ask(
+        &self,
+        machine: &Machine,
+        key: PublicKeyHash,
+        left: &[PublicKeyHash],
+        what: &str,
+    ) -> Result<(), ExitError> {
         for wallet in Wallet::here() {
             if let (Some(name), Some(text)) = (wallet.secret_of(key), wallet.text("secret_keys"))
                 && talk::agrees(&format!("{what} is in {}. Use it?", wallet.0.display()), false).await?
@@ -92,11 +124,20 @@ impl Secrets {
                 }
             }
         }
+        let is_in_device =
+            async || Ok::<_, ExitError>(device::ask(machine, IN_DEVICE, left).await? && is_loaded(machine, key).await?);
+        if device::find(machine, key)?.is_some() && is_in_device().await? {
+            return Ok(());
+        }
+        output::note("Is the key in a device or an HSM? Then only press Enter.");
         loop {
             let text = output::pasted(&format!("{what} (paste it; nothing is shown): "), |text| {
                 !text.trim().is_empty() && continues(text)
             })?;
             if text.trim().is_empty() {
+                if is_in_device().await? {
+                    return Ok(());
+                }
                 if !connect_hsm(machine).await? {
                     continue;
                 }
@@ -121,7 +162,12 @@ impl Secrets {
 
 async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool, ExitError> {
     let loaded = machine.node()?.reload(false).await?;
-    Ok(loaded.keys.iter().any(|loaded| loaded.hash() == key))
+    let is_loaded = loaded.keys.iter().any(|loaded| loaded.hash() == key);
+    // Nobody should paste the secret key because its device is unplugged.
+    match !is_loaded && machine.config()?.devices().any(|device| device.keys.contains(&key)) {
+        true => Err(ExitError::failed(loaded.errors.join("\n"))),
+        false => Ok(is_loaded),
+    }
 }
 
 fn import(machine: &Machine, secret: &SecretKey) -> Result<(), ExitError> {
@@ -160,7 +206,7 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
             settings::write_secret(&pin_file, pin.as_bytes(), &config.data_dir)?;
             table = format!("{table}pin_file = {}\n", quoted(&pin_file));
         }
-        if let Err(error) = try_keystore(machine, &table).await {
+        if let Err(error) = settings::try_keystore(machine, &table).await {
             disk::remove(&pin_file).map_err(ExitError::io)?;
             remark(&format!(
                 "{error}\nAn HSM locks after a few wrong PINs. For that, and if its library needs a device, a directory or a variable, see hsm.md."
@@ -168,20 +214,4 @@ pub(super) async fn connect_hsm(machine: &Machine) -> Result<bool, ExitError> {
         }
     }
     Ok(true)
-}
-
-async fn try_keystore(machine: &Machine, table: &str) -> Result<(), ExitError> {
-    let restart = async || {
-        machine.stop().await?;
-        machine.start().await?;
-        let errors = machine.node()?.reload(false).await?.errors;
-        errors.is_empty().then_some(()).ok_or_else(|| ExitError::failed(errors.join("\n")))
-    };
-    let old = settings::edit(machine, |text| format!("{text}{table}"))?;
-    let tried = restart().await;
-    if tried.is_err() {
-        settings::edit(machine, |_| old.to_string())?;
-        restart().await?;
-    }
-    tried
 }

@@ -50,8 +50,7 @@ pub(super) fn write(
         peers = peers,
         signer = signer,
         ops = ops,
-        password = Value::String(password.display().to_string()),
-    );
+    ) + &key_files(machine);
     if !times.is_empty() {
         text +=
             &format!("\n# The same on every node.\n[times]\n{}", toml::to_string(times).map_err(ExitError::failed)?);
@@ -68,6 +67,31 @@ pub(super) fn write(
     let is_secret = has_secret(&config);
     let group = fs::metadata(password).map(|password| password.gid()).ok();
     put(&machine.file, text.as_bytes(), if is_secret { 0o640 } else { 0o644 }, (None, group))
+}
+
+/// Returns the first keystore in that file.
+pub(super) fn key_files(machine: &Machine) -> String {
+    format!(
+        "\n# The password is random, and encrypts the key files of this machine only.\n\
+         [[keystore]]\nbackend = \"file\"\npassword_file = {}\n",
+        Value::String(machine.beside("password").display().to_string())
+    )
+}
+
+/// Adds a keystore, if the node can use it.
+pub(super) async fn try_keystore(machine: &Machine, table: &str) -> Result<(), ExitError> {
+    let restart = async || {
+        machine.restart().await?;
+        let errors = machine.node()?.reload(false).await?.errors;
+        errors.is_empty().then_some(()).ok_or_else(|| ExitError::failed(errors.join("\n")))
+    };
+    let old = edit(machine, |text| format!("{text}{table}"))?;
+    let tried = restart().await;
+    if tried.is_err() {
+        edit(machine, |_| old.to_string())?;
+        restart().await?;
+    }
+    machine.status().await.and(tried)
 }
 
 fn has_secret(config: &Config) -> bool {

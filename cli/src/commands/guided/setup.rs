@@ -10,6 +10,7 @@ use rules::state::KeyRole;
 use std::collections::BTreeMap;
 
 use super::baker::{self, Baker};
+use super::device::Choice;
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
 use super::next_steps::{show_baker, show_ready};
@@ -31,7 +32,7 @@ pub(in crate::commands) struct Setup {
     #[arg(long, value_name = "URL")]
     heartbeat_url: Option<String>,
     /// Create only the cluster: for new keys, or to move a key with its watermarks later
-    #[arg(long, conflicts_with_all = ["secret_key_file", "backup", "authorized_key"])]
+    #[arg(long, conflicts_with_all = ["secret_key_file", "signer", "backup", "authorized_key"])]
     no_key: bool,
     /// Continue from backups of the watermarks, or a directory of them, after all nodes are lost
     #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
@@ -90,6 +91,14 @@ impl Setup {
         if status.keys.is_empty() {
             recover::remember(machine, std::mem::take(&mut backups))?;
         }
+        match &self.add.secrets.signer {
+            Some(choice @ Choice::VotesOnly) if status.nodes.len() > 1 && status.may_fail.is_some() => {
+                choice.apply(machine, &[], self.add.yes).await?;
+                return invite::show_summary(machine).await;
+            }
+            Some(choice) if !status.keys.is_empty() => choice.apply_later(machine, self.add.yes).await?,
+            Some(_) | None => {}
+        }
         let waiting = self.begin_to_sign(machine, answers, backups).await?;
         machine.found_cluster().await?;
         self.grow(machine, waiting).await
@@ -103,7 +112,10 @@ impl Setup {
             (place.found(found.as_ref()).is_some(), "--address IP"),
             (found.is_some(), "--octez-node ADDRESS"),
             (*no_key || add.baker.is_some(), "--baker tz..."),
-            (*no_key || !add.secrets.secret_key_file.is_empty(), "--secret-key-file FILE"),
+            (
+                *no_key || !add.secrets.secret_key_file.is_empty() || add.secrets.signer.is_some(),
+                "--secret-key-file FILE",
+            ),
             (add.yes, "--yes"),
         ];
         let missing: Vec<_> = options.iter().filter(|(given, _)| !given).map(|(_, option)| *option).collect();
@@ -265,7 +277,7 @@ impl Setup {
         baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
         add.check_rivals(machine, &baker.hashes()).await?;
         let others = old.as_ref().map(|old| old.enabled()).unwrap_or_default();
-        add.secrets.store(machine, &mut baker, &others).await?;
+        add.secrets.store(machine, &mut baker, &others, add.yes).await?;
         if let Some(old) = old {
             let mut lost = old.enabled();
             lost.retain(|key| reports.enrolled(*key).is_none_or(|key| !key.enabled));
@@ -281,7 +293,7 @@ impl Setup {
         }
         // Now, because the baker is stopped when the keys are enrolled.
         baker.authorized = requests::authorized(machine, &baker, (&add.authorized_key, add.yes)).await?;
-        match add.is_free(&chain, &baker).await? {
+        match add.is_free(machine, &chain, &baker).await? {
             true => add.enroll(machine, &chain, &baker).await.map(|()| None),
             false => Ok(Some((chain, baker))),
         }
@@ -322,7 +334,7 @@ impl Setup {
             guests.iter().map(|guest| guest.member.fingerprint).filter(|_| waiting.is_some()).collect();
         if let Some((chain, baker)) = waiting {
             let ready = format!("{} are ready. ", and(others.iter().map(|node| &node.name)));
-            self.add.wait_until_free(&ready, &chain, &baker).await?;
+            self.add.wait_until_free(machine, &ready, &chain, &baker).await?;
             self.add.enroll(machine, &chain, &baker).await?;
         }
         let sent = match failures.is_empty() {

@@ -10,7 +10,8 @@ use node::admin::NodeKeyStatus;
 use node::cluster::NodeShares;
 use node::exit::ExitError;
 use serde::Serialize;
-use status::{Code, Cost, Problem, numbered};
+use status::words::NEEDS_DEVICE;
+use status::{Code, Cost, Facts, Problem, numbered};
 use tezos::PublicKeyHash;
 use tokio::time::sleep;
 
@@ -32,6 +33,9 @@ struct Row {
     /// The nodes that have just deleted their old shares of it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     deleted_old_shares: BTreeSet<u64>,
+    /// The nodes without a keystore.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    votes_only: BTreeSet<u64>,
 }
 
 /// Prints which nodes can sign with each key.
@@ -138,7 +142,7 @@ async fn rows(node: &AdminClient, keys: &[PublicKeyHash], delete_old: bool) -> R
     let shares = shares.into_iter().filter_map(|(id, node)| Some((id, node.ok()?)));
     let shares: BTreeMap<u64, NodeShares> = shares.collect();
     let members = status.nodes.iter().filter(|node| node.status.stays()).map(|node| node.id).collect();
-    let rows = keys.iter().map(|key| Row::new(*key, &statuses).with_shares(&shares, &members));
+    let rows = keys.iter().map(|key| Row::new(*key, &statuses).with_shares(&shares, &members).with_devices(&status));
     Ok(rows.collect())
 }
 
@@ -155,7 +159,7 @@ impl Row {
             nodes.insert(status.node, responds.then_some(error.is_none()));
             errors.extend(error.map(|error| (status.node, with_command(error))));
         }
-        Self { key, nodes, errors, deleted_old_shares: BTreeSet::new() }
+        Self { key, nodes, errors, deleted_old_shares: BTreeSet::new(), votes_only: BTreeSet::new() }
     }
 
     /// Adds what only the comparison of all nodes shows, if the key is shared.
@@ -186,8 +190,23 @@ impl Row {
         self
     }
 
+    /// Excuses the nodes that only vote, unless all do. No command imports the key of a device.
+    fn with_devices(mut self, facts: &Facts) -> Self {
+        for node in facts.nodes.iter().filter(|node| self.nodes.get(&node.id) == Some(&Some(false))) {
+            if node.votes_only && !facts.nodes.iter().all(|node| node.votes_only) {
+                self.votes_only.insert(node.id);
+                self.errors.remove(&node.id);
+            } else if facts.is_in_device(&self.key) {
+                // The signers of all nodes may have the same address.
+                let error = self.errors.remove(&node.id).filter(|_| node.device_keys.contains(&self.key));
+                self.errors.insert(node.id, format!("on {}, {}", node.name, error.as_deref().unwrap_or(NEEDS_DEVICE)));
+            }
+        }
+        self
+    }
+
     fn can_sign(&self) -> bool {
-        self.nodes.values().all(|can_sign| *can_sign == Some(true))
+        self.nodes.iter().all(|(id, can_sign)| *can_sign == Some(true) || self.votes_only.contains(id))
     }
 
     fn is_complete(&self) -> bool {
@@ -221,6 +240,7 @@ impl std::fmt::Display for Row {
             let comma = if index > 0 { "," } else { "" };
             let can_sign = match can_sign {
                 Some(true) => "can sign",
+                Some(false) if self.votes_only.contains(id) => "votes only",
                 Some(false) => "cannot sign",
                 None => "does not respond",
             };

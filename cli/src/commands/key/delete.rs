@@ -83,6 +83,9 @@ async fn check(config: &Config, node: &AdminClient, key: PublicKeyHash) -> Resul
         (false, _) if reports.keys.iter().all(|it| it.public_key_hash != key) => {
             "is not known here; see `quorate key list`".to_owned()
         }
+        _ if files(config, key).is_empty() && config.devices().any(|device| device.keys.contains(&key)) => {
+            "is in a device, and only its tools can delete it there; to stop using it, remove it from `keys` in node.toml".to_owned()
+        }
         (true, Some(me)) if reports.enrolled(key).is_some_and(|it| it.enabled) => {
             let shares = node.shares(false).await?.into_iter().filter_map(|(id, it)| Some((id, it.ok()?)));
             let (shares, members): (BTreeMap<_, _>, _) = (shares.collect(), [].into());

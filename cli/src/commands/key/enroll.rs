@@ -113,7 +113,11 @@ impl Args {
             }
             if check::print_missing(&node, &keys).await {
                 let keys = if keys.len() == 1 { "it" } else { "them" };
-                output::line(&format!("every node can sign with {keys}"));
+                let has_voter = node.status().await.is_ok_and(|it| it.nodes.iter().any(|node| node.votes_only));
+                output::line(&format!(
+                    "every node {}can sign with {keys}",
+                    if has_voter { "with a keystore " } else { "" }
+                ));
             }
             Ok(())
         })

@@ -1,20 +1,22 @@
 //! Checks that no old signer answers with a key. Two signers with one key can sign two blocks.
 
+use std::fmt;
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use http_body_util::{BodyExt as _, Limited};
 use node::admin::KeyReports;
+use node::config::SignerAddress;
 use node::exit::ExitError;
+use node::keys::device::listeners::{Listener, open_to_others};
+use node::keys::device::{WireError, ask_public_key};
 use node::{http_client, input};
 use reqwest::redirect::Policy;
 use reqwest::{StatusCode, Url};
 use tezos::PublicKeyHash;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
@@ -29,9 +31,6 @@ pub(in crate::commands) enum OldSigner {
     /// `unix:PATH`, the socket protocol on this machine.
     Unix(PathBuf),
 }
-
-/// The default ports of octez-signer and Signatory, of octez-signer's socket, and of tacoinfra's signer.
-const USUAL: [u16; 3] = [6732, 7732, 5000];
 
 /// Longer than a signer takes that waits for its device.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -79,15 +78,22 @@ impl fmt::Display for OldSigner {
 }
 
 /// Checks that none of these signers has one of the keys, nor one that runs on this machine or has a usual port there.
+/// Those that this node asks may run, unless they are open to others.
 pub(in crate::commands) async fn check_off(
     named: &[OldSigner],
     keys: &[PublicKeyHash],
     now: &KeyReports,
 ) -> Result<(), ExitError> {
-    let usual = USUAL.iter().flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
-    let bound = tables.iter().flatten().flat_map(|table| table.lines()).filter_map(usual_listener);
-    let running = Vec::from_iter(Program::all().into_iter().filter(|it| !it.is_baker && it.pid.is_some()));
+    let ports = SignerAddress::USUAL_PORTS;
+    let usual = ports.iter().flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
+    // A signer for a baker on another machine may not listen on loopback.
+    let bound = Listener::all().into_iter().map(|it| it.address);
+    let bound = bound.filter(|it| ports.contains(&it.port()) && !it.ip().is_loopback() && !it.ip().is_unspecified());
+    let mut running = Program::all();
+    running.retain(|it| !it.is_baker && it.pid.is_some() && !it.is_one_of(&now.signers));
+    if let Some((what, next)) = now.signers.iter().filter(|_| !keys.is_empty()).find_map(open_to_others) {
+        return Err(ExitError::failed(format!("{what}. {next}\nnothing was changed")));
+    }
     let at = |program: &Program| program.address()?.parse::<OldSigner>().ok();
     let usual = usual.chain(bound.map(|address| address.to_string())).filter_map(|address| address.parse().ok());
     let usual = running.iter().filter_map(at).chain(usual);
@@ -117,23 +123,6 @@ pub(in crate::commands) async fn check_off(
         return Err(ExitError::failed(format!("{what}\nnothing was changed")));
     }
     Ok(())
-}
-
-/// Returns the address in a line of `/proc/net/tcp`, if something listens there at a usual port, and not on
-/// loopback too. A signer for a baker on another machine is bound like this.
-fn usual_listener(line: &str) -> Option<SocketAddr> {
-    let mut fields = line.split_whitespace();
-    let (ip, port) = fields.nth(1)?.split_once(':')?;
-    let (port, listens) = (u16::from_str_radix(port, 16).ok()?, fields.nth(1)? == "0A");
-    // Linux prints each four bytes as a number of this machine.
-    let printed = hex::decode(ip).ok()?;
-    let words = printed.as_chunks::<4>().0.iter();
-    let bytes: Vec<u8> = words.flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes()).collect();
-    let ip = <[u8; 4]>::try_from(&*bytes).map(IpAddr::from);
-    let ip = ip.or_else(|_long| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from));
-    let ip = ip.ok()?.to_canonical();
-    let is_other = !ip.is_loopback() && !ip.is_unspecified();
-    (listens && is_other && USUAL.contains(&port)).then_some(SocketAddr::new(ip, port))
 }
 
 impl OldSigner {
@@ -231,30 +220,10 @@ async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, Stri
     Some((status, String::from_utf8_lossy(&body).into_owned()))
 }
 
-/// Asks for a public key in octez's socket protocol: a length, the tag of the request, and the hash. After its
-/// length, the answer has 0 for a key and 1 for an error.
-async fn ask_socket(mut signer: impl AsyncRead + AsyncWrite + Unpin, key: PublicKeyHash) -> Option<bool> {
-    let request = [&[0, 22, 1], key.to_bytes().as_slice()].concat();
-    signer.write_all(&request).await.ok()?;
-    let mut answer = [0; 3];
-    signer.read_exact(&mut answer).await.ok()?;
-    let [_, _, tag] = answer;
-    (tag <= 1).then_some(tag == 0)
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_signer_at_another_address_of_this_machine_is_found() {
-        for (local, state, expected) in [
-            ("0109090A:1A4C", "0A", Some("10.9.9.1:6732")),
-            ("000000FD000000000000000001000000:1E34", "0A", Some("[fd00::1]:7732")),
-            ("0109090A:1A4C", "01", None),
-            ("0109090A:0016", "0A", None),
-            ("00000000:1A4C", "0A", None),
-        ] {
-            let found = super::usual_listener(&format!(" 0: {local} 00000000:0000 {state} 0:0"));
-            assert_eq!(found.map(|it| it.to_string()).as_deref(), expected);
-        }
+/// Asks for a public key in octez's socket protocol.
+async fn ask_socket(signer: impl AsyncRead + AsyncWrite + Unpin, key: PublicKeyHash) -> Option<bool> {
+    match ask_public_key(signer, key).await {
+        Err(WireError::Silent(_)) => None,
+        answer => Some(answer.is_ok()),
     }
 }

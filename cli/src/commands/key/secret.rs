@@ -108,6 +108,9 @@ fn key_files<'a>(
         KeystoreConfig::File { dir, password } if name.key_name().is_empty() && !copyable => {
             return Ok((dir, password));
         }
+        KeystoreConfig::Signer(_) => {
+            "this [[keystore]] asks another signer, and stores nothing; use the tools of its device"
+        }
         KeystoreConfig::Sealed { .. } => "this [[keystore]] is for sealed files; run `quorate key seal` on each node",
         KeystoreConfig::File { .. } | KeystoreConfig::Pkcs11(_) => {
             "--label, --id and --copyable are for HSMs; choose one with `--keystore`"

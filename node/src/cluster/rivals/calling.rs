@@ -89,9 +89,9 @@ impl Cluster {
         if self.replica()?.state().lost_clusters.is_empty() {
             return None;
         }
-        // A share signs only what the baker asks for.
+        // A share signs only what the baker asks for, and a device only messages of Tezos.
         let own = self.capabilities();
-        let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key));
+        let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key) && !own.device_keys.contains_key(key));
         let request = self.0.with_side(|side| {
             let mut open = side.lost_clusters().filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
             open.find_map(|(cluster, lost)| {

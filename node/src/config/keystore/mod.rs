@@ -1,15 +1,19 @@
 //! The keystores, `[[keystore]]`: where this node finds secret keys.
 
 mod password;
+mod signer;
 mod token;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use hsm::Uri;
 use serde::Deserialize;
+use tezos::PublicKeyHash;
 
 pub use password::PasswordSource;
+pub use signer::{DeviceConfig, SignerAddress};
 pub use token::TokenSource;
 
 use super::checker::{Checker, number};
@@ -35,6 +39,8 @@ pub enum KeystoreConfig {
         /// The label of the sealing key in the token.
         sealing_key: String,
     },
+    /// Another signer on this machine.
+    Signer(DeviceConfig),
 }
 
 /// A table `[[keystore]]`. Its backend decides which settings it may have.
@@ -61,6 +67,8 @@ pub(super) struct Table {
     sealing_key: Option<String>,
     environment: BTreeMap<String, String>,
     key: Vec<token::Key>,
+    address: Option<SignerAddress>,
+    keys: Option<BTreeSet<PublicKeyHash>>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -69,6 +77,7 @@ enum Backend {
     File,
     Pkcs11,
     Sealed,
+    Signer,
 }
 
 /// The default of `sealing_key`.
@@ -79,8 +88,13 @@ impl KeystoreConfig {
     pub fn dir(&self) -> Option<&Path> {
         match self {
             Self::File { dir, .. } | Self::Sealed { dir, .. } => Some(dir),
-            Self::Pkcs11(_) => None,
+            Self::Pkcs11(_) | Self::Signer(_) => None,
         }
+    }
+
+    /// Returns its signer, if it is one.
+    pub const fn device(&self) -> Option<&DeviceConfig> {
+        if let Self::Signer(device) = self { Some(device) } else { None }
     }
 
     /// Returns the source of its password or PIN, if it has one.
@@ -88,6 +102,7 @@ impl KeystoreConfig {
         match self {
             Self::File { password, .. } => Some(password),
             Self::Pkcs11(token) | Self::Sealed { token, .. } => token.pin.as_ref(),
+            Self::Signer(_) => None,
         }
     }
 
@@ -100,12 +115,17 @@ impl KeystoreConfig {
     }
 }
 
-/// Checks all keystores. `data_dir` has the directories that are not set.
-pub(super) fn check(tables: Vec<Table>, data_dir: &Path, checker: &mut Checker<'_>) -> Vec<KeystoreConfig> {
+/// Checks all keystores. `data_dir` has the directories that are not set, and `timeout` is that of a device.
+pub(super) fn check(
+    tables: Vec<Table>,
+    data_dir: &Path,
+    timeout: Duration,
+    checker: &mut Checker<'_>,
+) -> Vec<KeystoreConfig> {
     let mut keystores: Vec<KeystoreConfig> = Vec::new();
     for (index, table) in tables.into_iter().enumerate() {
         let at = format!("keystore.{index}");
-        let Some(keystore) = table.check(&at, data_dir, checker) else {
+        let Some(keystore) = table.check(&at, data_dir, timeout, checker) else {
             continue;
         };
         if let Some(dir) = keystore.dir()
@@ -117,21 +137,25 @@ pub(super) fn check(tables: Vec<Table>, data_dir: &Path, checker: &mut Checker<'
             );
             checker.error(&format!("{at}.dir"), text);
         }
+        if let Some(device) = keystore.device() {
+            signer::check_new(device, &keystores, &at, checker);
+        }
         keystores.push(keystore);
     }
     keystores
 }
 
 impl Table {
-    fn check(self, at: &str, data_dir: &Path, checker: &mut Checker<'_>) -> Option<KeystoreConfig> {
+    fn check(self, at: &str, data_dir: &Path, timeout: Duration, checker: &mut Checker<'_>) -> Option<KeystoreConfig> {
         let Some(backend) = self.backend else {
-            checker.missing(&format!("{at}.backend"), "write backend = \"file\", \"pkcs11\" or \"sealed\"");
+            checker.missing(&format!("{at}.backend"), "write backend = \"file\", \"pkcs11\", \"sealed\" or \"signer\"");
             return None;
         };
         let (name, foreign): (_, &[&[&str]]) = match backend {
-            Backend::File => ("file", &[&token::SETTINGS, &["sealing_key"]]),
-            Backend::Pkcs11 => ("pkcs11", &[&password::SETTINGS, &["dir", "sealing_key"]]),
-            Backend::Sealed => ("sealed", &[&password::SETTINGS, &["key", "sessions"]]),
+            Backend::File => ("file", &[&token::SETTINGS, &signer::SETTINGS, &["sealing_key"]]),
+            Backend::Pkcs11 => ("pkcs11", &[&password::SETTINGS, &signer::SETTINGS, &["dir", "sealing_key"]]),
+            Backend::Sealed => ("sealed", &[&password::SETTINGS, &signer::SETTINGS, &["key", "sessions"]]),
+            Backend::Signer => ("signer", &[&password::SETTINGS, &token::SETTINGS, &["dir", "sealing_key"]]),
         };
         for setting in foreign.concat() {
             let field = format!("{at}.{setting}");
@@ -155,6 +179,7 @@ impl Table {
                 })
             }
             Backend::Pkcs11 => token::check(self, at, checker).map(KeystoreConfig::Pkcs11),
+            Backend::Signer => signer::check(self, at, timeout, checker).map(KeystoreConfig::Signer),
             Backend::Sealed => Some(KeystoreConfig::Sealed {
                 dir: dir("sealed"),
                 sealing_key: self.sealing_key.clone().unwrap_or_else(|| SEALING_KEY.to_owned()),

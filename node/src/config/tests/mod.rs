@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::*;
 
 mod examples;
+mod signer;
 mod written;
 
 use examples::settings;
@@ -192,7 +193,9 @@ fn a_keystore_has_exactly_one_password_source() {
     let with = |more: &str| parse(&format!("{GOOD}[[keystore]]\nbackend = \"file\"\n{more}"));
     let password = |more: &str| match with(more).unwrap().keystores.remove(0) {
         KeystoreConfig::File { dir, password } => (dir, password),
-        other @ (KeystoreConfig::Pkcs11(_) | KeystoreConfig::Sealed { .. }) => panic!("{other:?}"),
+        other @ (KeystoreConfig::Pkcs11(_) | KeystoreConfig::Sealed { .. } | KeystoreConfig::Signer(_)) => {
+            panic!("{other:?}")
+        }
     };
     let keys = PathBuf::from("/var/lib/quorate/keys");
     let path = PasswordSource::File(PathBuf::from("/etc/quorate/p"));

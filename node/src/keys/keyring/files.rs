@@ -34,6 +34,7 @@ impl Opened {
                 KeystoreConfig::File { dir, password } => self
                     .open_keys(&before, dir, password, &mut signers)
                     .and_then(|()| self.open_shares(&before, dir, password, &mut shares)),
+                KeystoreConfig::Signer(_) => Ok(()),
                 KeystoreConfig::Pkcs11(token) => check_token(token),
                 KeystoreConfig::Sealed { dir, token, .. } => {
                     errors.extend(sealed::list(dir).err());

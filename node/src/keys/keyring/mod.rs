@@ -1,5 +1,6 @@
 //! All secret keys of this node.
 
+mod devices;
 mod files;
 mod shares;
 
@@ -14,6 +15,7 @@ use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::watch;
 
 use self::files::Opened;
+use super::device::DeviceKeys;
 use super::pin::PinSource;
 use super::sealed_store::SealedKeys;
 use super::share::Shares;
@@ -43,6 +45,7 @@ pub struct Keyring {
     node: OnceLock<u64>,
     /// The other keystores. Empty until [`Self::start`].
     stores: OnceLock<Vec<Box<dyn Keystore>>>,
+    devices: OnceLock<Vec<DeviceKeys>>,
     changes: watch::Sender<()>,
 }
 
@@ -84,11 +87,12 @@ impl Keyring {
     /// Starts the keystores that open in the background. Does nothing the second time. Needs a
     /// tokio runtime.
     pub fn start(&self, data_dir: &Path, sign_timeout: Duration) {
+        self.start_devices();
         self.stores.get_or_init(|| {
             let mut stores: Vec<Box<dyn Keystore>> = Vec::new();
             for config in &self.config {
                 let (dir, token) = match config {
-                    KeystoreConfig::File { .. } => continue,
+                    KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => continue,
                     KeystoreConfig::Pkcs11(token) => (None, token),
                     KeystoreConfig::Sealed { dir, token, .. } => (Some(dir), token),
                 };
@@ -109,8 +113,8 @@ impl Keyring {
         self.changes.subscribe()
     }
 
-    /// Opens all keystores again to find new keys. With `retry_pins`, also tries rejected PINs once
-    /// more. Blocks until all keystores have finished, at most until the timeout.
+    /// Opens all keystores again to find new keys. With `retry_pins`, also tries rejected PINs and
+    /// failed devices once more. Blocks until all keystores have finished, at most until the timeout.
     ///
     /// # Errors
     /// Returns all errors of key files. Then nothing has changed.
@@ -130,13 +134,13 @@ impl Keyring {
         // All before the first refresh: if two keystores share a token, the second must not try the
         // PIN again that the token has just rejected.
         if retry_pins {
-            let retried = self.stores().iter().try_for_each(|store| store.retry_pins());
+            let retried = self.stores().try_for_each(|store| store.try_again());
             retried.map_err(|what| ExitError::new(Exit::Password, what))?;
         }
-        let refreshes: Vec<_> = self.stores().iter().map(|store| store.refresh()).collect();
+        let refreshes: Vec<_> = self.stores().map(|store| store.refresh()).collect();
         let started = Instant::now();
         let mut problems = KeystoreProblems::default();
-        for (store, done) in self.stores().iter().zip(refreshes) {
+        for (store, done) in self.stores().zip(refreshes) {
             let left = timeout.saturating_sub(started.elapsed());
             match done.recv_timeout(left) {
                 Ok(()) => problems.extend(store.problems()),
@@ -169,7 +173,8 @@ impl Keyring {
             let mut error = match policy {
                 Some(policy) => self.signer(key, policy.signatures).err(),
                 None => found.err(),
-            };
+            }
+            .or_else(|| self.device_failure(key));
             // Also beside the whole key, so that the share is known to work before that is deleted.
             if self.holding(key).is_some() {
                 deterministic = deterministic.or(Some(true));
@@ -188,8 +193,8 @@ impl Keyring {
         let signer = self.find(key)?;
         match mode {
             SignatureMode::Deterministic if !signer.deterministic() => Err(SignError::new(format!(
-                "{key} is set to `deterministic` signatures, but the keystore of this node makes another \
-                     signature each time; run `quorate key edit {key} --signatures recorded`"
+                "{key} is set to `deterministic` signatures, but the keystore of this node cannot repeat \
+                     a signature; run `quorate key edit {key} --signatures recorded`"
             ))),
             SignatureMode::Deterministic | SignatureMode::Recorded => Ok(signer),
         }
@@ -209,6 +214,7 @@ impl Keyring {
         problems.errors.dedup(); // two keystores may share a token
         let what = [problems.errors, problems.warnings].concat().join("; ");
         match what.is_empty() {
+            true if self.votes_only() => Err(SignError::new("this node only votes")),
             true => Err(SignError::new("this node does not have the secret key")),
             false => Err(SignError { what, restarting: problems.restarting }),
         }
@@ -220,20 +226,21 @@ impl Keyring {
         let files = files.values().map(|signer| signer.public_key().clone());
         let shares = self.shares.read();
         let shared = shares.values().flatten().map(|share| share.sharing().public_key().clone());
-        let others = self.stores().iter().flat_map(|store| store.public_keys());
+        let others = self.stores().flat_map(|store| store.public_keys());
         let keys = files.chain(shared).chain(others).map(|key| (key.hash(), key));
         let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();
         unique.into_values().collect()
     }
 
-    /// Returns why HSMs cannot be used now, and what is left to do about shares.
+    /// Returns why HSMs and devices cannot be used now, and what is left to do about shares.
     pub fn errors(&self) -> Vec<String> {
-        let stores = self.stores().iter();
+        let stores = self.stores();
         let errors = stores.flat_map(|store| store.problems().errors);
-        errors.chain(self.share_problems()).collect()
+        errors.chain(self.unused_devices()).chain(self.share_problems()).collect()
     }
 
-    fn stores(&self) -> &[Box<dyn Keystore>] {
-        self.stores.get().map(Vec::as_slice).unwrap_or_default()
+    fn stores(&self) -> impl Iterator<Item = &dyn Keystore> {
+        let devices = self.devices().map(|device| -> &dyn Keystore { device });
+        self.stores.get().into_iter().flatten().map(|store| &**store).chain(devices)
     }
 }

@@ -212,7 +212,7 @@ impl Keyring {
 
     fn all_shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
         let mut shares = self.shares.read().get(key).cloned().unwrap_or_default();
-        shares.extend(self.stores().iter().flat_map(|store| store.shares(key)));
+        shares.extend(self.stores().flat_map(|store| store.shares(key)));
         shares
     }
 }

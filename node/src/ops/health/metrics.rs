@@ -145,6 +145,7 @@ fn encode_health(encoder: &mut DescriptorEncoder<'_>, facts: &Facts, health: &He
             "1 if the disk has less than 1 GiB left",
             u64::from(matches!(facts.capabilities.disk, DiskHealth::AlmostFull | DiskHealth::Full)),
         ),
+        ("votes_only", "1 if this node has no keystore", u64::from(facts.capabilities.votes_only)),
         ("keys_enabled", "Enrolled keys that are enabled", count(facts.keys_enabled())),
         ("keys_usable", "Enabled keys that this node can sign with", count(facts.keys_usable())),
     ] {

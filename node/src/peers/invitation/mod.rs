@@ -95,6 +95,9 @@ pub struct Welcome {
     /// Whether it has a share of a key, which it never sends.
     #[serde(default)]
     pub has_shares: bool,
+    /// The keys that are in devices, and not disabled.
+    #[serde(default)]
+    pub device_keys: BTreeSet<PublicKeyHash>,
 }
 
 /// Why a [`Visit`] gets no [`Welcome`].

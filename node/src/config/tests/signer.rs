@@ -1,0 +1,80 @@
+//! The settings of `backend = "signer"`.
+
+use std::path::Path;
+
+use crate::config::Config;
+
+const KEYS: &str = "keys = ['tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx']";
+
+fn table(address: &str) -> String {
+    format!("[[keystore]]\nbackend = 'signer'\naddress = '{address}'\n{KEYS}\n")
+}
+
+fn parse(more: &str) -> Result<Config, String> {
+    let text = format!("data_dir = '/data'\npeers.address = 'n1:7101'\n{more}");
+    Config::parse(&text, Path::new("/node.toml")).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_signer_must_be_local_and_away_from_the_usual_ports() {
+    for (written, read) in [
+        (" HTTP://localhost:20190/ ", "http://127.0.0.1:20190"),
+        ("tcp://[::1]:20190", "tcp://[::1]:20190"),
+        ("tcp://169.254.1.1:7732", "tcp://169.254.1.1:7732"),
+        ("unix:///run/signer/socket", "unix:/run/signer/socket"),
+    ] {
+        assert_eq!(parse(&table(written)).unwrap().devices().next().unwrap().address.to_string(), read);
+    }
+    for (addresses, why) in [
+        (
+            "http://10.0.0.1:20190 http://0.0.0.0:20190 tcp://[::]:1 http://169.254.1.1:7732 tcp://169.254.1.2:7732",
+            "directly",
+        ),
+        (
+            "http://127.0.0.1:6732 tcp://[::1]:7732 http://127.0.0.2:5000 http://localhost:20090 tcp://127.0.0.1:20091",
+            "usual port",
+        ),
+        (
+            "127.0.0.1:20190 http://127.0.0.1 https://127.0.0.1:1 http://signer:1 http://127.0.0.1:0 unix: unix:socket",
+            "no address",
+        ),
+        (
+            "http://u:secret@127.0.0.1:1 http://127.0.0.1:1@example.org http://127.0.0.1:1/tz1 unix:/socket?pkh=tz1",
+            "no address",
+        ),
+        ("http://127.0.0.1:7201", "also used"),
+    ] {
+        for address in addresses.split(' ') {
+            let error = parse(&table(address)).unwrap_err();
+            assert!(
+                error.contains(why) && !error.contains("secret") && !error.contains("missing"),
+                "{address}: {error}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_signer_needs_its_keys_and_nothing_else() {
+    let right = table("unix:/socket");
+    for (text, why) in [
+        (right.replace(KEYS, ""), "keys: is missing"),
+        (right.replace(KEYS, "keys = []"), "is empty"),
+        (right.replace("Yob", "yob"), "checksum"),
+        (right.replace("address", "#"), "address: is missing"),
+        (right.replace("'signer'", "'file'"), "address: is not a setting"),
+        (format!("{right}pin_file = 'pin'"), "pin_file: is not a setting"),
+        (right.clone() + &table("unix:/other"), "already asks"),
+    ] {
+        assert!(parse(&text).unwrap_err().contains(why), "{text}");
+    }
+}
+
+#[test]
+fn a_device_gets_more_time_and_the_nodes_do_not_differ() {
+    let with = |times: &str| parse(&format!("{times}\n{}", table("unix:/socket")));
+    let timeout = |times| with(times).unwrap().devices().next().unwrap().timeout.as_millis();
+    assert_eq!([timeout(""), timeout("times.sign_timeout_ms = 600")], [1200, 600]);
+    assert_eq!(with("").unwrap().common_settings(), parse("").unwrap().common_settings());
+    assert!(with("times.deadline_ms = 1500").unwrap_err().contains("deadline_ms = 1701"));
+}

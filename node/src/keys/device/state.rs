@@ -1,0 +1,140 @@
+//! What a node knows of its device and of each key in it, and when it checks them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tezos::{Digest, Kind, PublicKey, PublicKeyHash, Signature};
+use tokio::time::Instant;
+
+use super::WireError;
+
+/// How long an answer may take. For so long, a silent signer also counts as restarting.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// A key is checked after this time without a signature.
+const IDLE: Duration = Duration::from_secs(30);
+/// The same after an error.
+const RETRY: Duration = Duration::from_secs(2);
+/// How long the first failure since a signature counts. A device may rightly refuse a message that comes late.
+const FIRST_FAILURE: Duration = Duration::from_secs(60);
+
+/// A consensus message that a device was asked for. Later ones are greater.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Attempt {
+    /// The index of the entry that has granted it.
+    pub entry: u64,
+    /// A hash of the key and the message.
+    pub message: Digest,
+    /// What has become of it.
+    pub answer: Answer,
+}
+
+/// The answer of a device that has not signed in time. The best one is the greatest.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub enum Answer {
+    /// It was an error, or never came.
+    Failed,
+    /// It may still come.
+    Pending,
+    /// It was a signature, which is kept.
+    Kept,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// Since when the signer has not answered, and why. It then gets only checks.
+    pub(super) silent: Option<(Instant, String)>,
+    /// The consensus message that it works on.
+    pub(super) pending: Option<Attempt>,
+    pub(super) keys: BTreeMap<PublicKeyHash, Key>,
+}
+
+#[derive(Default)]
+pub(super) struct Key {
+    /// The result of the last check, if there was one.
+    pub(super) checked: Option<Result<PublicKey, WireError>>,
+    /// When it has last signed or was checked.
+    seen_at: Option<Instant>,
+    /// When it has first failed after that.
+    doubted_at: Option<Instant>,
+    failure: Option<Failure>,
+    /// The first message that it has failed since its last signature.
+    first_failed: Option<Digest>,
+    /// The last signature of each kind, with its [`Attempt::message`]. A device refuses to repeat it.
+    pub(super) kept: BTreeMap<Kind, (Digest, Signature)>,
+}
+
+pub(super) struct Failure {
+    pub(super) attempt: Attempt,
+    pub(super) what: String,
+    /// When it is forgotten, if it was the first.
+    ends_at: Option<Instant>,
+}
+
+impl State {
+    pub(super) fn key(&mut self, key: PublicKeyHash) -> &mut Key {
+        self.keys.entry(key).or_default()
+    }
+
+    /// Notes why the signer has not answered, or that it has.
+    pub(super) fn set_silent(&mut self, why: Option<String>) {
+        let since = self.silent.take().map_or_else(Instant::now, |(since, _)| since);
+        self.silent = why.map(|why| (since, why));
+    }
+
+    /// Returns the public key, if the device may be asked for a signature.
+    pub(super) fn ready(&self, key: &PublicKeyHash) -> Option<&PublicKey> {
+        self.keys.get(key)?.checked.as_ref()?.as_ref().ok().filter(|_| self.silent.is_none())
+    }
+
+    /// Returns the message that a key has failed although it is ready, or whose late answer it waits for.
+    pub(super) fn attempt(&self, hash: &PublicKeyHash) -> Option<Attempt> {
+        let key = self.keys.get(hash).filter(|key| matches!(key.checked, Some(Ok(_))))?;
+        let attempt = if self.silent.is_some() { self.pending? } else { key.failure()?.attempt };
+        let answer = match key.kept.values().any(|(kept, _)| *kept == attempt.message) {
+            true => Answer::Kept,
+            false if self.pending == Some(attempt) => Answer::Pending,
+            false => Answer::Failed,
+        };
+        Some(Attempt { answer, ..attempt })
+    }
+
+    /// Returns how long it is until the next check, and its key.
+    pub(super) fn next_check(&self) -> Option<(Duration, PublicKeyHash)> {
+        let all = self.keys.iter().map(|(hash, key)| {
+            let is_well = key.doubted_at.is_none() && self.ready(hash).is_some();
+            (key.doubted_at.or(key.seen_at).and_then(|at| at.checked_add(if is_well { IDLE } else { RETRY })), *hash)
+        });
+        all.min().map(|(due, key)| (due.map_or(Duration::ZERO, |due| due.duration_since(Instant::now())), key))
+    }
+}
+
+impl Key {
+    pub(super) fn failure(&self) -> Option<&Failure> {
+        self.failure.as_ref().filter(|failure| failure.ends_at.is_none_or(|end| Instant::now() < end))
+    }
+
+    pub(super) fn forget_failure(&mut self) {
+        self.failure = None;
+    }
+
+    pub(super) fn note_failure(&mut self, attempt: Attempt, what: String) {
+        let is_first = *self.first_failed.get_or_insert(attempt.message) == attempt.message;
+        let ends_at = Instant::now().checked_add(FIRST_FAILURE).filter(|_| is_first);
+        self.failure = Some(Failure { attempt, what, ends_at });
+        self.doubted_at.get_or_insert_with(Instant::now);
+    }
+
+    /// Notes a valid signature that came in time.
+    pub(super) fn note_signature(&mut self) {
+        (self.failure, self.first_failed, self.doubted_at, self.seen_at) = (None, None, None, Some(Instant::now()));
+    }
+
+    pub(super) fn note_check(&mut self, result: Result<PublicKey, WireError>) {
+        // The check has seen the cause of the failure, and now its end.
+        if result.is_ok() && matches!(self.checked, Some(Err(_))) {
+            self.forget_failure();
+        }
+        (self.checked, self.doubted_at, self.seen_at) = (Some(result), None, Some(Instant::now()));
+    }
+}

@@ -1,0 +1,74 @@
+//! The two protocols against the stand-in, and when a failure ends.
+
+use test_kit::device::{Device as StandIn, Model, Trouble};
+use tezos::{Curve, SecretKey};
+use tokio::time::advance;
+
+use super::*;
+use crate::config::SignerAddress;
+
+fn stand_in(model: Model, scheme: &str, curve: Curve) -> (Arc<StandIn>, SignerAddress, PublicKey) {
+    let secret = SecretKey::generate(curve).unwrap();
+    let key = secret.public_key().clone();
+    let device = StandIn::start(model, &format!("{scheme}://127.0.0.1:0"), [secret].into());
+    let address = device.address.parse().unwrap();
+    (device, address, key)
+}
+
+#[tokio::test]
+async fn a_check_finds_each_dead_device_without_a_consensus_message() {
+    for (model, scheme, curve) in [
+        (Model::OctezSigner, "tcp", Curve::Ed25519),
+        (Model::Ledger, "tcp", Curve::Secp256k1),
+        (Model::Russignol, "tcp", Curve::Bls12_381),
+        (Model::Tezsign, "http", Curve::Bls12_381),
+        (Model::Signatory, "http", Curve::P256),
+        (Model::SignatoryDynamodb, "http", Curve::P256),
+        (Model::Tacoinfra, "http", Curve::P256),
+    ] {
+        let (device, wire, key) = stand_in(model, scheme, curve);
+        assert_eq!(wire.public_key(key.hash()).await.as_ref(), Ok(&key));
+        assert_eq!(wire.check(&key).await, Ok(()), "{model:?}");
+        use Trouble::{CutAnswer, EndlessAnswer, Locked, Off, Unplugged, WantsAuthentication};
+        for trouble in [Off, Unplugged, Locked, WantsAuthentication, CutAnswer, EndlessAnswer] {
+            device.state().trouble = Some(trouble);
+            let error = timeout(PATIENCE * 3, wire.check(&key)).await.unwrap().unwrap_err().to_string();
+            assert!(trouble != Unplugged || error.contains("no device"), "{model:?}: {error}");
+            assert!(error.chars().all(|c| (' '..='~').contains(&c) && c != '<'), "{error:?}");
+        }
+        let state = device.state();
+        assert!(state.complaints.is_empty() && state.asked.iter().all(|message| message[0] == 3), "{state:?}");
+    }
+}
+
+#[test]
+fn a_foreign_error_is_one_short_line_without_secrets() {
+    let secret = SecretKey::generate(Curve::Ed25519).unwrap().reveal();
+    let message = format!("<html>\n<b>no</b>\x1b[2J run `reboot` {} {}", *secret, "x".repeat(9_000));
+    let error = client::ClientError::ErrorResponse { node: "http://127.0.0.1".parse().unwrap(), status: 410, message };
+    let text = WireError::from(error).to_string();
+    assert!(
+        text.starts_with("410: no [2J run reboot ") && text.len() <= 205 && !text.contains(&secret[20..40]),
+        "{text}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_failure_ends_after_a_minute() {
+    let public = SecretKey::generate(Curve::Ed25519).unwrap().public_key().clone();
+    let stays = async |key: &mut Key, message: u8| {
+        key.note_failure(Attempt { entry: 1, message: Digest::of(&[message]), answer: Answer::Failed }, String::new());
+        key.note_check(Ok(public.clone()));
+        advance(Duration::from_secs(59)).await;
+        assert!(key.failure().is_some());
+        advance(Duration::from_secs(2)).await;
+        key.failure().is_some()
+    };
+    let key = &mut Key::default();
+    assert!(!stays(key, 1).await && !stays(key, 1).await && stays(key, 2).await);
+    key.note_check(Err(WireError::Silent(String::new())));
+    key.note_check(Ok(public.clone()));
+    assert!(key.failure().is_none() && stays(key, 3).await);
+    key.note_signature();
+    assert!(key.failure().is_none() && !stays(key, 4).await);
+}

@@ -1,0 +1,138 @@
+//! Three nodes, of which the first ones have a device.
+
+use std::fs;
+use std::sync::Arc;
+
+use cli::dev::config::Plan;
+use cli::dev::deadline::wait_for;
+use raft_store::disk::write_atomically;
+use tempfile::TempDir;
+use test_kit::device::{Device, Model, Trouble};
+use tezos::{Curve, PublicKey, SecretKey};
+
+use crate::support::world::{Outcome, PATIENCE, World, attestation, plan};
+
+/// Times with which a busy machine causes no election and no late answer, for tests that count requests.
+pub(super) const PATIENT: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
+                                  hello_interval_ms = 1000\nheartbeat_ms = 400\nelection_min_ms = 900\nsign_timeout_ms = 5000\ndeadline_ms = 8000";
+
+/// The same, but a device has its usual time.
+pub(super) const NO_ELECTION: &str = "[times]\nelection_max_ms = 2000\nleader_wait_ms = 4000\nno_leader_grace_ms = 5000\n\
+                                      hello_interval_ms = 1000\ndeadline_ms = 8000";
+
+pub(super) struct Bakery {
+    pub(super) world: World,
+    pub(super) devices: Vec<Arc<Device>>,
+    _sockets: TempDir,
+}
+
+pub(super) async fn until(what: &str, is_done: impl AsyncFn() -> bool) {
+    wait_for(what, PATIENCE, || async { is_done().await.then_some(()).ok_or_else(String::new) }).await.unwrap();
+}
+
+impl Bakery {
+    pub(super) async fn start(models: &[Model], curves: &[Curve], settings: &'static str) -> Self {
+        let secrets: Arc<[_]> = curves.iter().map(|curve| SecretKey::generate(*curve).unwrap()).collect();
+        let sockets = tempfile::tempdir_in("/var/tmp").unwrap();
+        let devices = Vec::from_iter(models.iter().enumerate().map(|(index, model)| {
+            let address = match model {
+                Model::Ledger => format!("unix:{}/{index}", sockets.path().display()),
+                Model::OctezSigner | Model::Russignol => "tcp://127.0.0.1:0".to_owned(),
+                Model::Tezsign | Model::Signatory | Model::SignatoryDynamodb | Model::Tacoinfra => {
+                    "http://127.0.0.1:0".to_owned()
+                }
+            };
+            Device::start(*model, &address, Arc::clone(&secrets))
+        }));
+        let keys = Vec::from_iter(secrets.iter().map(|it| it.public_key().to_string())).join("\n");
+        let plan = Plan { signatures: "recorded", settings, ..plan(curves) };
+        let mut world =
+            World::stopped(plan, |dir| write_atomically(&dir.join("public-keys"), &[keys.as_bytes()]).unwrap()).await;
+        for (index, node) in world.cluster.nodes().iter().enumerate() {
+            let mut text = fs::read_to_string(node.config()).unwrap();
+            text.truncate(text.find("[[keystore]]").unwrap());
+            // One table for each key, as `quorate key add` writes them.
+            for (device, key) in devices.get(index).into_iter().cycle().zip(world.cluster.keys()) {
+                text += &format!(
+                    "[[keystore]]\nbackend = 'signer'\naddress = '{}'\nkeys = ['{}']\n",
+                    device.address,
+                    key.hash()
+                );
+            }
+            write_atomically(&node.config(), &[text.as_bytes()]).unwrap();
+        }
+        world.cluster.start().await.unwrap();
+        let bakery = Self { world, devices, _sockets: sockets };
+        bakery.reload().await;
+        bakery
+    }
+
+    pub(super) fn key(&self) -> PublicKey {
+        self.world.cluster.keys()[0].clone()
+    }
+
+    pub(super) fn device(&self, node: u64) -> &Device {
+        &self.devices[usize::try_from(node).unwrap() - 1]
+    }
+
+    pub(super) fn set_all(&self, trouble: Option<Trouble>) {
+        self.devices.iter().for_each(|device| device.state().trouble = trouble);
+    }
+
+    /// Runs `key reload` on each node, and waits until all know which devices work, and one of those leads.
+    pub(super) async fn reload(&self) {
+        let works =
+            |id: u64| (1..).zip(&self.devices).any(|(node, device)| node == id && device.state().trouble.is_none());
+        for id in 1..=3 {
+            self.world.said(id, &["key", "reload"]).await;
+        }
+        for id in 1..=3 {
+            let knows = async || {
+                let status = self.world.cluster.status(id).await.unwrap();
+                let is_right = status.nodes.iter().all(|node| node.can_sign.values().all(|can| *can == works(node.id)));
+                is_right && !status.settling && status.leader.is_some_and(works)
+            };
+            until("the nodes to know the devices", knows).await;
+        }
+    }
+
+    /// Asks node 3 for the next attestation, and repeats that after 502.
+    pub(super) async fn try_next(&mut self) -> (Vec<u8>, Outcome) {
+        let message = attestation(&self.key(), self.world.next_level_round(), 0);
+        (message.clone(), self.world.insist(&[3], &self.key(), &message).await)
+    }
+
+    /// The same, but it must be signed.
+    pub(super) async fn attest(&mut self) -> Vec<u8> {
+        let (message, outcome) = self.try_next().await;
+        outcome.signature();
+        message
+    }
+
+    /// Returns the node whose device signs the next attestation.
+    pub(super) async fn signing(&mut self) -> u64 {
+        let message = self.attest().await;
+        let leader = self.world.leader().await;
+        (1..=2).max_by_key(|id| (self.device(*id).state().signed.contains(&message), *id == leader)).unwrap()
+    }
+
+    /// Waits until the status of node 3 has a text.
+    pub(super) async fn shows(&self, text: &str) {
+        let look = || async {
+            let screen = self.world.cluster.status(3).await.unwrap().cluster_screen();
+            if screen.contains(text) {
+                return Ok(());
+            }
+            // Some wait for half a minute, beside tests that need the processor.
+            tokio::time::sleep(PATIENCE / 150).await;
+            Err(screen)
+        };
+        wait_for(text, PATIENCE * 2, look).await.unwrap();
+    }
+
+    pub(super) fn has_no_complaints(&self) {
+        for device in &self.devices {
+            assert_eq!(device.state().complaints, [""; 0]);
+        }
+    }
+}
