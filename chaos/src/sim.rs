@@ -13,6 +13,8 @@
 pub mod baker;
 pub mod command;
 pub mod coverage;
+mod device;
+mod device_drill;
 pub mod dice;
 pub mod disk;
 pub mod drills;

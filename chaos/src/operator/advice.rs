@@ -104,7 +104,7 @@ impl Person<'_> {
             Advice::Forget => return self.forget(machine),
             Advice::SendKey => "key send".to_owned(),
             Advice::Enable => format!("key enable {key}"),
-            Advice::AddKey => format!("key add --baker {key} --secret-key-file safe/secret"),
+            Advice::AddKey => format!("key add --baker {key} {}", lab.key_option()),
         };
         self.run(machine, &format!("{words} --yes")).map(drop)
     }

@@ -59,7 +59,7 @@ pub(super) struct Judge {
     met: BTreeMap<[i32; 2], Duration>,
     signed: BTreeMap<u32, Signed>,
     pub(super) outcome: Outcome,
-    is_shared: bool,
+    signs_orders: bool,
 }
 
 impl Judge {
@@ -78,8 +78,8 @@ impl Judge {
     }
 
     /// Notes who can meet now.
-    pub(super) fn update(&mut self, is_shared: bool) {
-        self.is_shared = is_shared;
+    pub(super) fn update(&mut self, signs_orders: bool) {
+        self.signs_orders = signs_orders;
         let (mut met, mut handovers, mut members) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (one, other) in self.pairs() {
             let pair = [one.pid, other.pid];
@@ -124,9 +124,9 @@ impl Judge {
         self.known.get(&view.node)?.first_level.filter(|_| view.has_majority)
     }
 
-    /// Returns whether one node can order the other to stop. That needs the whole key.
+    /// Returns whether one node can order the other to stop. Neither a share nor a device can.
     fn orders(&self, one: &View, other: &View) -> bool {
-        self.signs_from(one).is_some() && !self.is_shared && !one.is_earlier && self.has_recovered(one, other)
+        self.signs_from(one).is_some() && self.signs_orders && !one.is_earlier && self.has_recovered(one, other)
     }
 
     fn has_recovered(&self, one: &View, other: &View) -> bool {

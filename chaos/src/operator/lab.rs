@@ -29,6 +29,8 @@ pub(super) struct Lab {
     pub(super) machines: Vec<Machine>,
     pub(super) key: SecretKey,
     pub(super) is_shared: bool,
+    /// If the key is in devices: the machines that only vote when they join.
+    pub(super) voters: Option<Vec<u8>>,
     pub(super) chain: Chain,
     pub(super) baker: Baker,
     pub(super) balancer: Mutex<Balancer>,
@@ -48,6 +50,7 @@ impl Lab {
             chain: Chain::new(key.public_key().hash()),
             key,
             is_shared,
+            voters: steps.0.iter().find(|step| step.verb == Verb::Devices).map(|step| step.machines.clone()),
             baker: Baker::new()?,
             balancer: Mutex::default(),
             judge: Mutex::default(),
@@ -65,6 +68,19 @@ impl Lab {
     fn spawn(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
         let lab = Arc::clone(self);
         thread::spawn(move || work(&lab));
+    }
+
+    /// Returns whether a cluster can order old nodes to stop.
+    pub(super) const fn signs_orders(&self) -> bool {
+        !self.is_shared && self.voters.is_none()
+    }
+
+    /// Returns the option with which a command finds the key.
+    pub(super) fn key_option(&self) -> String {
+        match self.voters {
+            Some(_) => format!("--signer {}", machine::SIGNER),
+            None => "--secret-key-file safe/secret".to_owned(),
+        }
     }
 
     pub(super) fn machine(&self, number: u8) -> Option<&Machine> {
@@ -91,7 +107,7 @@ impl Lab {
         };
         judge.connected = those(State::reaches_peers);
         judge.earlier = those(|state| state.is_earlier);
-        judge.update(self.is_shared);
+        judge.update(self.signs_orders());
     }
 
     /// Returns what a node says now.

@@ -18,6 +18,9 @@ use super::chain::HOST;
 use super::command::{PATIENCE, sh, within};
 use super::http;
 
+/// Where the signer of each device listens.
+pub(super) const SIGNER: &str = "http://127.0.0.1:20190";
+
 /// The programs that a machine may have.
 #[derive(Clone, Debug)]
 pub(super) struct Programs {
@@ -110,6 +113,14 @@ impl Machine {
         let program = earlier.unwrap_or(&self.programs.tested).display();
         let (number, config) = (self.number, self.config());
         format!("nsenter --net=/run/netns/m{number} '{program}' -c '{}' {words}", config.display())
+    }
+
+    /// Starts the signer of a device with the key. It keeps its watermarks, whatever happens to the disk.
+    pub(super) fn plug_in_device(&self) -> io::Result<()> {
+        let (n, program) = (self.number, std::env::current_exe()?.with_file_name("stand-in-signer"));
+        let line = format!("nsenter --net=/run/netns/m{n} '{}' tezsign {SIGNER} safe/secret", program.display());
+        // It prints its address when it listens.
+        sh(&format!("setsid --fork {line} | timeout 60 grep -q http"))
     }
 
     /// Changes the power or the network. A machine without power is silent: its peers see no closed connection.

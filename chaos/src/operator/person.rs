@@ -99,6 +99,7 @@ impl<'a> Person<'a> {
                 let said = self.run(first, &format!("{} --yes", self.setup_words()))?;
                 return self.join(first, &said, others, "");
             }
+            Verb::Devices => return self.lab.machines.iter().try_for_each(Machine::plug_in_device),
             Verb::Setup => return self.setup(first),
             Verb::SetupBackup => return self.setup_from(first, &backup),
             Verb::Invite => return self.invite(first, others),
@@ -165,7 +166,7 @@ impl<'a> Person<'a> {
         match self.lab.is_shared {
             true => format!("setup --octez-node {HOST} --no-key"),
             false => {
-                format!("setup --octez-node {HOST} --baker {key} --secret-key-file safe/secret")
+                format!("setup --octez-node {HOST} --baker {key} {}", self.lab.key_option())
             }
         }
     }
@@ -208,7 +209,12 @@ impl<'a> Person<'a> {
             let members = || view::places(list(&member.status(), "/nodes"));
             let (before, mut has_joined) = (members(), false);
             for guest in guests {
-                has_joined |= self.join_one(member, guest, &format!("{line} {options}"))?;
+                let signer = match &self.lab.voters {
+                    Some(voters) if voters.contains(&guest.number) => "--signer none".to_owned(),
+                    Some(_) => self.lab.key_option(),
+                    None => String::new(),
+                };
+                has_joined |= self.join_one(member, guest, &format!("{line} {options} {signer}"))?;
             }
             let all_vote =
                 || list(&member.status(), "/nodes").iter().all(|node| node.get("votes") == Some(&true.into()));

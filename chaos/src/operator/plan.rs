@@ -77,6 +77,10 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     while plan.last_label() < length {
         plan.draw();
     }
+    // With other dice and the label 0, so that the other steps of a seed do not depend on it.
+    if !is_shared && !begins_earlier && Dice::new(seed, RngStream::Plan, 1).chance(300) {
+        plan.steps.insert(0, Step { label: 0, verb: Verb::Devices, machines: vec![3], at: 0 });
+    }
     let is_possible = |step: &Step| has_earlier || !matches!(step.verb, Verb::Earlier | Verb::Upgrade);
     Steps(plan.steps.into_iter().filter(is_possible).collect())
 }

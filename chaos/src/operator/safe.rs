@@ -66,7 +66,7 @@ impl<'a> Safe<'a> {
         let mut nodes = saved.into_iter().flat_map(|saved| &saved.known);
         let is_wanted = nodes.any(|(node, _)| lab.judge.lock().is_wanted(node));
         for _ in 0..2 {
-            if is_wanted && !lab.is_shared && lab.wait(6, || machine.status().is_null()) {
+            if is_wanted && lab.signs_orders() && lab.wait(6, || machine.status().is_null()) {
                 lab.note(&format!("m{} has stopped, and is restored again", machine.number));
                 self.restore(label, machine)?;
                 machine.power(true)?;

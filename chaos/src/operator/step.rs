@@ -15,6 +15,8 @@ pub(super) enum Verb {
     Script,
     /// The same for `docs/shared-key.md`. A run with this verb has a shared key.
     Split,
+    /// A run with this verb has its key in a device on each machine. These machines only vote when they join.
+    Devices,
     /// Runs `setup` in a terminal, and says yes to everything.
     Setup,
     /// The same with the last backup at `@`. With a shared key, erases three machines and recovers on them.

@@ -49,6 +49,11 @@ pub async fn heal(world: &Arc<World>) {
     let start = world.plan.keys.first().map_or(0, |key| key.start_level);
     let level = start.saturating_add(steps);
     must_sign(world, healed.clone(), level).await;
+    if world.plan.theme == Theme::Devices {
+        // The last requests of the bakers may still fail.
+        sleep(SERVER_TIMEOUT).await;
+        world.hosts().iter().for_each(|host| super::device::reload(&host.hsm.device));
+    }
     if healed.len() >= 3 && world.plan.theme != Theme::Drills {
         spare::try_any(world, &healed, level.saturating_add(1)).await;
         must_sign(world, healed, level.saturating_add(spare::LEVELS + 1)).await;

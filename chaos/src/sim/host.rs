@@ -271,7 +271,7 @@ impl Host {
     async fn run(self: &Arc<Self>, running: Running) {
         let cluster = running.cluster.clone();
         self.state.lock().running = Some(running.clone());
-        let keyring = Arc::new(self.hsm.keyring(&running.process));
+        let keyring = self.hsm.keyring(&running.process);
         let drain = running.drain.clone();
         runtime::spawn(process::sign(running, keyring));
         runtime::spawn(process::watch(cluster.clone(), self.environment.mempool.clone()));

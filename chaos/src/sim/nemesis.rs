@@ -63,6 +63,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         | Theme::Elections
         | Theme::Restarts
         | Theme::Signers
+        | Theme::Devices
         | Theme::Disks
         | Theme::Drills
         | Theme::Rivals
@@ -163,7 +164,7 @@ const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
         Theme::Mixed | Theme::Shares => MIXED,
         Theme::Elections => ELECTIONS,
         Theme::Restarts => RESTARTS,
-        Theme::Signers => SIGNERS,
+        Theme::Signers | Theme::Devices => SIGNERS,
         Theme::Operators => OPERATORS,
         Theme::Disks => DISKS,
         Theme::Snapshots => SNAPSHOTS,

@@ -41,6 +41,8 @@ pub enum Theme {
     Drills,
     /// One story with a second cluster, or a stranger. No seed draws this theme.
     Rivals,
+    /// Keys in devices: first one fault at a time, which must cost no level, then many. No seed draws this theme.
+    Devices,
 }
 
 /// The parameters of a schedule.
@@ -122,7 +124,9 @@ impl Plan {
         };
         let gap_ms = match theme {
             Theme::Elections | Theme::Restarts => (50, 700),
-            Theme::Mixed | Theme::Signers | Theme::Operators | Theme::Snapshots | Theme::Shares => (100, 900),
+            Theme::Mixed | Theme::Signers | Theme::Devices | Theme::Operators | Theme::Snapshots | Theme::Shares => {
+                (100, 900)
+            }
             Theme::Disks => (200, 600),
             Theme::Members | Theme::Traitor | Theme::Drills | Theme::Rivals => (300, 1_500),
         };
@@ -184,6 +188,15 @@ impl Plan {
         self.keys.iter().any(|plan| plan.is_shared) && shares::of(key).is_some()
     }
 
+    /// Returns how many machines have a device. If that is two, the third only votes.
+    pub const fn devices(&self) -> u64 {
+        match (self.theme, self.seed % 4) {
+            (Theme::Devices, 0) => 3,
+            (Theme::Devices, _) => 2,
+            _ => 0,
+        }
+    }
+
     /// Returns the scenario text for the history.
     pub fn text(&self) -> String {
         format!(
@@ -228,6 +241,7 @@ impl Theme {
             Self::Traitor => "traitor",
             Self::Drills => "drills",
             Self::Rivals => "rivals",
+            Self::Devices => "devices",
         }
     }
 }
@@ -248,6 +262,7 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         | Theme::Elections
         | Theme::Restarts
         | Theme::Signers
+        | Theme::Devices
         | Theme::Operators
         | Theme::Snapshots
         | Theme::Members
@@ -288,6 +303,10 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
     let mut keys = vec![anchor];
     match theme {
         Theme::Drills => {}
+        Theme::Devices => {
+            let start_level = first(dice).saturating_add(super::device_drill::LEVELS);
+            return vec![KeyPlan { start_level, ..hsm_key(dice, 0) }, hsm_key(dice, 1)];
+        }
         Theme::Rivals => return vec![hsm_key(dice, 0), shared(dice, 0, 1)],
         Theme::Signers => {
             keys.push(hsm_key(dice, 0));

@@ -101,6 +101,9 @@ async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
         }
         operator.add_entries(world.plan.old_entries).await;
         tokio::spawn(healing::watch_states(Arc::downgrade(&world)));
+        if world.plan.theme == Theme::Devices {
+            super::device_drill::run(&world).await;
+        }
         if world.plan.theme == Theme::Drills {
             drills::run(&world).await;
         } else {

@@ -13,6 +13,7 @@ use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{PublicKey, PublicKeyHash, Signature};
 use tokio::time::sleep;
 
+use super::device::{Cable, Device};
 use super::dice::{Dice, RngStream};
 use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
@@ -45,6 +46,8 @@ pub struct Hsm {
     environment: Weak<Environment>,
     machine: Machine,
     state: Mutex<State>,
+    /// Used only if the plan has devices.
+    pub(super) device: Mutex<Device>,
 }
 
 #[derive(Debug)]
@@ -61,6 +64,7 @@ impl Hsm {
         Arc::new(Self {
             environment: Arc::downgrade(environment),
             machine,
+            device: Mutex::default(),
             state: Mutex::new(State {
                 dice: Dice::new(environment.plan.seed, RngStream::Signer, machine.0),
                 behavior: SignerBehavior::Well,
@@ -82,9 +86,18 @@ impl Hsm {
 
     /// Returns the keyring for a process.
     #[must_use]
-    pub fn keyring(self: &Arc<Self>, process: &Arc<ProcessRun>) -> Keyring {
+    pub fn keyring(self: &Arc<Self>, process: &Arc<ProcessRun>) -> Arc<Keyring> {
         let pairs: Vec<_> = self.state.lock().keys.values().cloned().collect();
         let environment = self.environment.upgrade();
+        if let Some(devices @ 1..) = environment.as_ref().map(|it| it.plan.devices()) {
+            let (keys, pairs): (Vec<_>, _) = pairs.into_iter().map(|(pair, _)| (pair.public().hash(), pair)).unzip();
+            let (environment, hsm, process) = (Weak::clone(&self.environment), Arc::clone(self), Arc::clone(process));
+            let cable = Box::new(Cable { environment, hsm, process, pairs, busy: tokio::sync::Mutex::default() });
+            let keyring =
+                Arc::new(if self.machine.0 > devices { Keyring::default() } else { Keyring::of_device(cable, keys) });
+            self.device.lock().keyring = Arc::downgrade(&keyring);
+            return keyring;
+        }
         let plans = environment.iter().flat_map(|it| &it.plan.keys);
         let shares = plans.filter(|plan| plan.is_shared).filter_map(|plan| {
             let split = shares::of(pair(plan.curve, plan.set)?.public().hash())?;
@@ -99,11 +112,11 @@ impl Hsm {
             let token: Arc<dyn Signer> = Arc::new(Token { hsm: Arc::clone(self), process: Arc::clone(process), pair });
             token
         }));
-        keyring.with_shares(shares).with_bakers(shares::bakers())
+        Arc::new(keyring.with_shares(shares).with_bakers(shares::bakers()))
     }
 
     /// Signs, and writes the signature to the history, even if it is never released.
-    async fn sign(
+    pub(super) async fn sign(
         &self,
         process: &ProcessRun,
         (pair, in_hsm): (&Pair, bool),

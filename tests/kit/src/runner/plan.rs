@@ -8,13 +8,14 @@ use std::time::Duration;
 pub(crate) const LIMIT: Duration = Duration::from_secs(600);
 
 /// The options of `quorate-chaos sim`, for one test each.
-pub(crate) const SCHEDULES: [&str; 8] = [
+pub(crate) const SCHEDULES: [&str; 9] = [
     "--seed 1 --count 40",
     "--seed 41 --count 40",
     "--seed 81 --count 40",
     "--seed 121 --count 40",
     "--seed 161 --count 40",
     "--theme shares --count 20",
+    "--theme devices --count 8",
     "--theme traitor --count 60",
     "--theme rivals --seed 19 --count 14",
 ];
@@ -23,7 +24,11 @@ pub(crate) const SCHEDULES: [&str; 8] = [
 pub(crate) const SCENARIO_SEED: &str = "11";
 
 /// The name and the steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random steps.
-pub(crate) const OPERATORS: [(&str, &str); 5] = [
+pub(crate) const OPERATORS: [(&str, &str); 6] = [
+    (
+        "both machines with devices are lost, and return",
+        "0 devices 3; 1 script 1,2,3; 2 wait 1; 3 off 1,2; 4 setup 3; 5 wait 1",
+    ),
     (
         "a restored node meets the cluster that has recovered it",
         "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",

@@ -1,0 +1,127 @@
+//! The device of a machine, behind the real keystore. It refuses each repeated message, and may lose an answer.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use node::keys::Keyring;
+use node::keys::device::{Allowed, Wire, WireError};
+use parking_lot::Mutex;
+use tezos::message::SignableMessage;
+use tezos::{ChainId, Kind, LevelRound, PublicKey, PublicKeyHash, Signature};
+use tokio::time::sleep;
+
+use super::environment::Environment;
+use super::fault_point::ProcessRun;
+use super::keys::Pair;
+use super::signer::Hsm;
+
+/// What is wrong with a device, beside the faults of all signers.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Trouble {
+    Unplugged,
+    Locked,
+    Hangs,
+    /// This and the next ones pass each check.
+    Refuses,
+    LosesAnswers,
+    IsLate,
+}
+
+/// What outlives the processes of the machine.
+#[derive(Debug, Default)]
+pub(super) struct Device {
+    pub(super) trouble: Option<Trouble>,
+    pub(super) delay: Duration,
+    /// That of the running node.
+    pub(super) keyring: Weak<Keyring>,
+    watermarks: BTreeMap<(PublicKeyHash, ChainId, Kind), LevelRound>,
+}
+
+/// Does what `quorate key reload` does.
+pub(super) fn reload(device: &Mutex<Device>) {
+    let keyring = device.lock().keyring.upgrade();
+    drop(keyring.map(|keyring| keyring.reload(true, Duration::ZERO)));
+}
+
+/// The way from one process to the device.
+pub(super) struct Cable {
+    pub(super) environment: Weak<Environment>,
+    pub(super) hsm: Arc<Hsm>,
+    pub(super) process: Arc<ProcessRun>,
+    pub(super) pairs: Vec<Arc<Pair>>,
+    pub(super) busy: tokio::sync::Mutex<()>,
+}
+
+fn refused(status: u16) -> WireError {
+    WireError::Refused { status: Some(status), text: "no".to_owned() }
+}
+
+impl Cable {
+    fn pair(&self, key: PublicKeyHash) -> Result<&Arc<Pair>, WireError> {
+        self.pairs.iter().find(|pair| pair.public().hash() == key).ok_or_else(|| refused(404))
+    }
+
+    fn has(&self, trouble: Trouble) -> bool {
+        self.hsm.device.lock().trouble == Some(trouble)
+    }
+
+    /// Takes the time of a request.
+    async fn work(&self, more: Duration) -> Result<(), WireError> {
+        let busy = self.busy.try_lock();
+        if let Some(environment) = self.environment.upgrade().filter(|_| busy.is_err()) {
+            environment.add_unexplained("a device got two requests at the same time".to_owned());
+        }
+        while self.has(Trouble::Hangs) {
+            sleep(Duration::from_millis(20)).await;
+        }
+        let delay = self.hsm.device.lock().delay;
+        sleep(delay.saturating_add(more)).await;
+        match self.hsm.device.lock().trouble {
+            Some(Trouble::Unplugged) => Err(WireError::Silent("connection refused".to_owned())),
+            Some(Trouble::Locked) => Err(refused(404)),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Wire for Cable {
+    fn public_key(&self, key: PublicKeyHash) -> BoxFuture<'_, Result<PublicKey, WireError>> {
+        async move { Ok(self.pair(key)?.public().clone()) }.boxed()
+    }
+
+    fn check<'a>(&'a self, _key: &'a PublicKey) -> BoxFuture<'a, Result<(), WireError>> {
+        self.work(Duration::ZERO).boxed()
+    }
+
+    fn sign<'a>(&'a self, key: &'a PublicKey, message: &'a Allowed) -> BoxFuture<'a, Result<Signature, WireError>> {
+        async move {
+            let Ok(SignableMessage::Consensus(message)) =
+                SignableMessage::decode(key.curve(), message.bytes().to_vec())
+            else {
+                return Err(refused(400));
+            };
+            let (place, at) = ((key.hash(), message.chain(), message.kind()), message.level_round());
+            if self.has(Trouble::Refuses) || self.hsm.device.lock().watermarks.get(&place) >= Some(&at) {
+                return Err(refused(409));
+            }
+            self.hsm.device.lock().watermarks.insert(place, at);
+            self.work(Duration::from_secs(if self.has(Trouble::IsLate) { 2 } else { 0 })).await?;
+            let signed = self.hsm.sign(&self.process, (self.pair(key.hash())?, true), message.bytes()).await;
+            signed
+                .ok()
+                .filter(|_| !self.has(Trouble::LosesAnswers))
+                .ok_or_else(|| WireError::Silent("reset".to_owned()))
+        }
+        .boxed()
+    }
+}
+
+impl fmt::Display for Cable {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("the cable")
+    }
+}
