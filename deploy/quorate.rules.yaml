@@ -52,14 +52,14 @@ groups:
 
       - alert: QuorateSignsNothing
         # The first part notices a busy baker within a minute, the second one a baker that rarely has rights. They leave out
-        # what is expected, which is refusals until the first level of a new key, and what has its own alert.
+        # what is expected, which is refusals until the first level of a new key or for the slower of two bakers, and what has its own alert.
         expr: |
           (
-            sum by (job) (increase(quorate_refusals_total{reason!~"below_first_level|conflict|malformed"}[2m]))
+            sum by (job) (increase(quorate_refusals_total{reason!~"below_first_level|conflict|malformed|other_baker"}[2m]))
               + sum by (job) (increase(quorate_failures_total[2m])) > 5
               unless sum by (job) (irate(quorate_requests_total{result=~"signed|replayed"}[2m])) > 0
             or
-            sum by (job) (increase(quorate_refusals_total{reason!~"below_first_level|conflict|malformed"}[30m]))
+            sum by (job) (increase(quorate_refusals_total{reason!~"below_first_level|conflict|malformed|other_baker"}[30m]))
               + sum by (job) (increase(quorate_failures_total{reason!~"no_leader|not_leader"}[30m])) > 5
               unless sum by (job) (increase(quorate_requests_total{result=~"signed|replayed"}[30m])) > 0
           )
@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: Quorate refused a second message of {{ $labels.key }} for one level and round
           description: >-
-            Your baker has restarted, or another baker uses the same key. With a shared key, a hacked node could sign both.
+            Your baker has restarted, or a second one lacks a separate request key. With a shared key, a hacked node could sign both.
             `quorate cluster status` shows the address, and says what to do.
 
       - alert: QuorateOldNodes
@@ -138,6 +138,17 @@ groups:
         annotations:
           summary: Quorate gets messages that it cannot read
           description: If a new protocol has just been activated, install the newest version of Quorate. See docs/protocols.md.
+
+      - alert: QuorateBakerSilent
+        expr: |
+          max by (job, baker) (
+            max by (job, key) (quorate_baker_level) - on (job, key) group_right max by (job, key, baker) (quorate_baker_level)
+          ) > 50
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: The baker with the request key {{ $labels.baker }} is {{ $value }} levels behind your other one
+          description: Start it before the next cycle begins. If it has a nonce, you lose that cycle's rewards for attestations.
 
       - alert: QuorateNewProtocol
         # Needs `octez_node` in node.toml.

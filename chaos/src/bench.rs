@@ -64,12 +64,20 @@ pub struct Args {
 type Error = Box<dyn std::error::Error>;
 
 /// What is measured with one cluster: the name of its keystore, and its mode of signatures.
-const CLUSTERS: [(&str, &str); 4] =
-    [("file", "deterministic"), ("file", "recorded"), (SHARE, "deterministic"), ("SoftHSM", "recorded")];
+const CLUSTERS: [(&str, &str); 5] = [
+    ("file", "deterministic"),
+    ("file", "recorded"),
+    (BAKERS[0], "deterministic"),
+    (SHARE, "deterministic"),
+    ("SoftHSM", "recorded"),
+];
 
 /// The keystore in the row of a key that no node has.
 const SHARE: &str = "share";
 const SHARE_SETTINGS: &str = "signer.bakers = [\"edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav\"]";
+
+/// The keystores in the rows of a key in a file, with signed requests.
+const BAKERS: [&str; 2] = ["1 baker", "2 bakers"];
 
 /// The keystore in the row of another signer.
 const OTHER: &str = "other";
@@ -91,6 +99,9 @@ struct Row {
 struct Build {
     /// Its path, if this is not the program to measure.
     other: Option<String>,
+    keystore: &'static str,
+    /// The number of bakers that sign their requests.
+    bakers: usize,
     cluster: Cluster,
     keys: Vec<PublicKey>,
     dir: TempDir,
@@ -122,11 +133,11 @@ async fn measure(args: &Args) -> Result<(), Error> {
     }
     let mut rows = Vec::new();
     for (keystore, signatures) in CLUSTERS {
-        if args.quick && keystore != "file" {
+        if args.quick && !["file", BAKERS[0]].contains(&keystore) {
             continue;
         }
         screen::note(&format!("measuring {signatures} signatures, keystore: {keystore}"));
-        let curves = match (keystore, args.quick) {
+        let curves = match (keystore, args.quick || keystore == BAKERS[0]) {
             (SHARE, _) => &[],
             (_, true) => [Curve::Ed25519].as_slice(),
             (_, false) => Curve::ALL,
@@ -140,7 +151,7 @@ async fn measure(args: &Args) -> Result<(), Error> {
         };
         // Beside the first cluster only.
         let against = args.against.as_ref().filter(|_| rows.is_empty());
-        rows.extend(measure_keys(args, &builds, against, (keystore, signatures)).await?);
+        rows.extend(measure_keys(args, &builds, against, signatures).await?);
     }
     let mut failovers = Vec::new();
     let times = args.failovers.unwrap_or(if args.quick { 0 } else { 20 });
@@ -180,16 +191,17 @@ async fn measure_distances(args: &Args) -> Result<(), Error> {
 async fn start(
     args: &Args,
     curves: &[Curve],
-    (keystore, signatures): (&str, &'static str),
+    (keystore, signatures): (&'static str, &'static str),
 ) -> Result<Vec<Build>, Error> {
     let own = args.program()?;
     let others = args
         .compare
         .iter()
         .filter(|_| keystore != SHARE) // earlier versions have no shares
-        .map(|path| (path, Some(path.display().to_string())));
+        .map(|path| (path, Some(path.display().to_string()), keystore));
+    let second = (keystore == BAKERS[0]).then_some((&own, None, BAKERS[1]));
     let mut builds = Vec::new();
-    for (program, other) in [(&own, None)].into_iter().chain(others) {
+    for (program, other, keystore) in [(&own, None, keystore)].into_iter().chain(second).chain(others) {
         fs::create_dir_all(results_dir())?;
         let dir = TempDir::with_prefix_in("bench-", results_dir())?;
         let found = program.canonicalize();
@@ -209,7 +221,15 @@ async fn start(
             SHARE => keys.push(add_shared_key(&cluster, dir.path()).await?),
             _ => prepare(&cluster, args).await?,
         }
-        builds.push(Build { keys, other, cluster, dir });
+        let bakers = (1..).zip(BAKERS).find_map(|(count, name)| (name == keystore).then_some(count));
+        if let (Some(count), Some(key), Some(node)) = (bakers, keys.first(), cluster.nodes().first()) {
+            let options =
+                connection::REQUEST_KEYS.iter().take(count).map(|it| format!(" --authorized-key {}", it.public_key()));
+            let line = format!("key edit {} --yes{}", key.hash(), Vec::from_iter(options).concat());
+            node.run(&Vec::from_iter(line.split(' '))).await?;
+        }
+        let bakers = bakers.unwrap_or_else(|| usize::from(keystore == SHARE));
+        builds.push(Build { keys, other, keystore, bakers, cluster, dir });
     }
     Ok(builds)
 }
@@ -253,7 +273,7 @@ async fn measure_keys(
     args: &Args,
     builds: &[Build],
     against: Option<&Signer>,
-    (keystore, signatures): (&'static str, &'static str),
+    signatures: &'static str,
 ) -> Result<Vec<Row>, Error> {
     let dir: &Path = builds.first().ok_or("there is no build")?.dir.path();
     let row = |other, (keystore, signatures), curve| {
@@ -269,8 +289,8 @@ async fn measure_keys(
     let mut rows = Vec::new();
     for build in builds {
         for key in &build.keys {
-            let row = row(build.other.clone(), (keystore, signatures), key.curve())?;
-            rows.push((row, key.hash(), Some(&build.cluster)));
+            let row = row(build.other.clone(), (build.keystore, signatures), key.curve())?;
+            rows.push((row, key.hash(), Some(build)));
         }
     }
     if let Some(signer) = against {
@@ -278,18 +298,17 @@ async fn measure_keys(
         rows.push((row, signer.key, None));
     }
     for _ in 0..args.rounds {
-        for (row, key, cluster) in &mut rows {
+        for (row, key, build) in &mut rows {
             row.limit.measure(dir)?;
-            let (to_leader, to_follower, processes) = match cluster {
-                Some(cluster) => {
+            let (to_leader, to_follower, processes) = match build {
+                Some(Build { cluster, bakers, .. }) => {
                     let leader = cluster.leader().await?;
                     let follower = if leader == 1 { 2 } else { 1 };
                     let mut nodes: Vec<_> = cluster.nodes().iter().collect();
                     nodes.sort_by_key(|node| node.id() != leader);
                     let processes = nodes.iter().filter_map(|node| node.pid()).collect();
-                    let [leader, follower] = [leader, follower].map(|id| {
-                        Signer::of(cluster, id, *key).map(|signer| signer.signing_requests(keystore == SHARE))
-                    });
+                    let [leader, follower] = [leader, follower]
+                        .map(|id| Signer::of(cluster, id, *key).map(|signer| signer.signing_requests(*bakers)));
                     (Some(leader?), Some(follower?), processes)
                 }
                 None => (against.cloned(), None, Vec::new()),
@@ -305,7 +324,7 @@ async fn measure_keys(
         rows.reverse();
     }
     let mut rows: Vec<Row> = rows.into_iter().map(|(row, ..)| row).collect();
-    rows.sort_by_key(|row| (row.curve, row.other.clone()));
+    rows.sort_by_key(|row| (row.curve, row.keystore, row.other.clone()));
     Ok(rows)
 }
 

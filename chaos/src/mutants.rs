@@ -260,5 +260,12 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::NoEmptyEntry
         | Mutant::HelloNotPadded
         | Mutant::StuckLeaderStays => Theme::Drills,
+        Mutant::RepeatNotNoted
+        | Mutant::LateAttestationGiven
+        | Mutant::AnyBytesConsent
+        | Mutant::OneConsentEnough
+        | Mutant::LaterLevelIgnored
+        | Mutant::SnapshotWithoutBakers
+        | Mutant::OwnConflictExcused => Theme::Bakers,
     }
 }

@@ -40,6 +40,7 @@ pub mod schedule;
 pub mod shares;
 pub mod signer;
 mod spare;
+mod tenderbake;
 mod traitor;
 pub mod transport;
 pub mod trust;

@@ -11,7 +11,6 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use openraft::LogIdOptionExt as _;
-use rules::command::{Action, Proposal};
 use rules::member::Fingerprint;
 use serde::{Serialize, Serializer};
 use tezos::{ChainId, Digest, Kind, LevelRound, PublicKeyHash, Signature};
@@ -46,7 +45,7 @@ pub enum AuditEvent<'a> {
     /// entries that are found when the log is opened.
     Durable {
         entry: EntryId,
-        /// The high watermark that it raises, if it is an [`Advance`](Action::Advance).
+        /// The high watermark that it raises, if it is an [`Advance`](rules::command::Advance).
         watermark: Option<AuditedWatermark>,
     },
     /// The log ends before this index: it was truncated, or it was opened.
@@ -168,14 +167,15 @@ impl AuditedWatermark {
         Self { key, chain, kind, level_round, digest: digest.map_or_else(String::new, |digest| digest.to_string()) }
     }
 
-    /// Returns the high watermark that an entry raises, if it is an [`Advance`](Action::Advance).
+    /// Returns the high watermark that an entry raises, if it is an [`Advance`](rules::command::Advance).
     #[must_use]
     pub fn raised_by(entry: &Entry) -> Option<Self> {
         match &entry.payload {
-            EntryPayload::Normal(Proposal { action: Action::Advance(advance), .. }) => {
+            EntryPayload::Normal(proposal) => {
+                let advance = proposal.action.advance()?;
                 Some(Self::new((advance.key, advance.chain, advance.kind), advance.level_round, Some(advance.digest)))
             }
-            EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => None,
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
         }
     }
 }

@@ -20,7 +20,7 @@ pub use grant::{
 };
 use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
-use rules::command::{Action, Advance, OperatorCommand, PermitRequest};
+use rules::command::{Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal};
 use rules::policy::{AllowedConsensus, AllowedOther};
 use tokio::time::Instant;
 
@@ -67,8 +67,18 @@ impl Replica {
     /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
     pub async fn advance(&self, allowed: AllowedConsensus, deadline: Instant) -> Result<GrantDecision, CommitError> {
         let ticket = self.ticket();
-        let advance = Advance::new(allowed.key(), allowed.consensus());
-        let committed = self.commit(Action::Advance(advance), deadline).await?;
+        let action = || {
+            let advance = Advance::new(allowed.key(), allowed.consensus());
+            match allowed.baker().filter(|_| self.state().tells_bakers_apart(&advance.key)) {
+                Some(baker) => Action::AdvanceFor { baker, advance },
+                None => Action::Advance(advance),
+            }
+        };
+        let mut committed = self.commit(action(), deadline).await?;
+        // The second authorized key, or the format for it, was committed just before this entry.
+        if committed.outcome == ApplyOutcome::Refused(Refusal::NotAuthenticated) {
+            committed = Box::pin(self.commit(action(), deadline)).await?;
+        }
         grant::decide(allowed, ticket, committed)
     }
 

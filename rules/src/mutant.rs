@@ -153,6 +153,20 @@ mutants! {
     HelloNotPadded = "hello not padded",
     /// Let a leader stay while its disk hangs.
     StuckLeaderStays = "stuck leader stays",
+    /// Forget that a second baker got the same message.
+    RepeatNotNoted = "bakers: repeat not noted",
+    /// Give a baker an attestation after another one got a later preattestation.
+    LateAttestationGiven = "bakers: late attestation given",
+    /// Take a request for another payload as consent.
+    AnyBytesConsent = "bakers: any bytes count as consent",
+    /// Wait for only one of the bakers that may be locked.
+    OneConsentEnough = "bakers: one consent is enough",
+    /// Do not wait for a baker that has attested a later level.
+    LaterLevelIgnored = "bakers: baker at a later level ignored",
+    /// Leave the records of the bakers out of a snapshot.
+    SnapshotWithoutBakers = "bakers: missing in a snapshot",
+    /// Report a conflict of a baker with itself as `other_baker`.
+    OwnConflictExcused = "bakers: own conflict excused",
 }
 
 /// Returns whether the mutant is active in this thread.

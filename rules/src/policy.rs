@@ -84,6 +84,7 @@ pub enum PolicyDecision {
 pub struct AllowedConsensus {
     key: PublicKey,
     consensus: ConsensusMessage,
+    baker: Option<PublicKeyHash>,
 }
 
 /// Another message that the policy allows. Only this module creates one.
@@ -146,11 +147,11 @@ fn check(state: &State, request: &Request) -> Result<PolicyDecision, Refusal> {
         SignableMessage::Operation(operation) => apply::check_subject(key, &subject(operation))?,
     }
     let signed = authentication::authentication_message(&request.key, request.message.bytes());
-    check_authentication(key, &signed, request.authentication.as_deref())?;
+    let baker = check_authentication(key, &signed, request.authentication.as_deref())?;
     check_authorized_only(key, request.authorized_only)?;
     let key = key.public_key.clone();
     Ok(match request.message.clone() {
-        SignableMessage::Consensus(consensus) => PolicyDecision::Consensus(AllowedConsensus { key, consensus }),
+        SignableMessage::Consensus(consensus) => PolicyDecision::Consensus(AllowedConsensus { key, consensus, baker }),
         SignableMessage::Operation(operation) => {
             PolicyDecision::Other(AllowedOther { key, subject: Subject::Operation(operation) })
         }
@@ -209,22 +210,24 @@ fn subject(operation: &Operation) -> PermitSubject {
     }
 }
 
-/// Checks that `authentication` is a signature of `signed` with any authorized key. `signed` covers
-/// the key and the whole request, so the signature is of no use for another request.
-fn check_authentication(key: &EnrolledKey, signed: &[u8], authentication: Option<&str>) -> Result<(), Refusal> {
+/// Checks that `authentication` is a signature of `signed` with any authorized key, and returns that one.
+/// `signed` covers the key and the whole request, so the signature is of no use for another request.
+fn check_authentication(
+    key: &EnrolledKey,
+    signed: &[u8],
+    authentication: Option<&str>,
+) -> Result<Option<PublicKeyHash>, Refusal> {
     if key.policy.authorized_keys.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
     let text = authentication.ok_or(Refusal::NotAuthenticated)?;
-    match is_signed_by(&key.policy.authorized_keys, signed, text) {
-        true => Ok(()),
-        false => Err(Refusal::BadAuthentication),
-    }
+    let client = signer_of(&key.policy.authorized_keys, signed, text).ok_or(Refusal::BadAuthentication)?;
+    Ok(Some(client.hash()))
 }
 
-/// Returns whether `text` is a signature of `signed` with one of these keys.
-pub fn is_signed_by(clients: &[PublicKey], signed: &[u8], text: &str) -> bool {
-    clients.iter().any(|client| {
+/// Returns the one of these keys with which `text` is a signature of `signed`.
+pub fn signer_of<'a>(clients: &'a [PublicKey], signed: &[u8], text: &str) -> Option<&'a PublicKey> {
+    clients.iter().find(|client| {
         Signature::parse(client.curve(), text)
             // Octez makes P-256 signatures with a high s. This one is never released, so both forms will do.
             .is_ok_and(|signature| client.verify(signed, &signature.normalized()).is_ok())
@@ -247,6 +250,11 @@ impl AllowedConsensus {
     /// Returns the message.
     pub const fn consensus(&self) -> &ConsensusMessage {
         &self.consensus
+    }
+
+    /// Returns the authorized key that has signed the request, if the key has any.
+    pub const fn baker(&self) -> Option<PublicKeyHash> {
+        self.baker
     }
 
     /// Returns the key and the message.

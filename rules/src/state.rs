@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tezos::message::ConsensusMessage;
 use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKey, PublicKeyHash, Signature};
 
+use crate::command::BAKERS_FORMAT;
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 
@@ -109,6 +110,17 @@ pub struct EnrolledKey {
     pub generation: u64,
     /// The high watermark for each chain and kind.
     pub watermarks: Watermarks,
+    /// If it has several authorized keys: a record of each one that has baked, for each chain.
+    pub bakers: BTreeMap<(ChainId, PublicKeyHash), BakerRecord>,
+}
+
+/// What one of several bakers has done with a key on a chain.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct BakerRecord {
+    /// The last level and round of each kind that it got.
+    pub given: BTreeMap<Kind, LevelRound>,
+    /// The last preattestation that it has asked for, and that had to wait for another baker.
+    pub consent: Option<(LevelRound, Digest)>,
 }
 
 /// How the baker uses a key.
@@ -176,6 +188,27 @@ pub enum WatermarkState {
     },
 }
 
+impl State {
+    /// Returns whether the entries for a key must name their baker.
+    #[must_use]
+    pub fn tells_bakers_apart(&self, key: &PublicKeyHash) -> bool {
+        self.format >= BAKERS_FORMAT && self.keys.get(key).is_some_and(|key| key.policy.clients().len() > 1)
+    }
+}
+
+impl Policy {
+    /// Returns the hashes of the authorized keys. The list may have one of them twice.
+    pub fn clients(&self) -> BTreeSet<PublicKeyHash> {
+        self.authorized_keys.iter().map(PublicKey::hash).collect()
+    }
+
+    /// Returns the hash of the authorized key, if there is exactly one.
+    pub fn only_client(&self) -> Option<PublicKeyHash> {
+        let mut clients = self.clients();
+        clients.pop_first().filter(|_| clients.is_empty())
+    }
+}
+
 impl Chains {
     /// Returns the first level on `chain`, if the key may sign there.
     #[must_use]
@@ -208,7 +241,20 @@ impl NodeStatus {
 impl EnrolledKey {
     /// Creates a key that is disabled and has signed nothing.
     pub const fn new(public_key: PublicKey, policy: Policy, at_s: u64) -> Self {
-        Self { public_key, policy, chains_at_s: at_s, enabled: false, generation: 0, watermarks: BTreeMap::new() }
+        Self {
+            public_key,
+            policy,
+            chains_at_s: at_s,
+            enabled: false,
+            generation: 0,
+            watermarks: BTreeMap::new(),
+            bakers: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the records of its bakers on `chain`.
+    pub fn bakers_on(&self, chain: ChainId) -> impl Iterator<Item = (PublicKeyHash, &BakerRecord)> {
+        self.bakers.iter().filter(move |((on, _), _)| *on == chain).map(|((_, baker), record)| (*baker, record))
     }
 
     /// Returns the highest watermark of all kinds on `chain`.

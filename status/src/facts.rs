@@ -210,6 +210,8 @@ pub struct KeyFacts {
     pub attested: Vec<Level>,
     /// The last levels of its blocks.
     pub baked: Vec<Level>,
+    /// If it has several authorized keys: those that have baked, each with the last level that it got.
+    pub bakers: BTreeMap<PublicKeyHash, Level>,
     /// The number of its attestations today.
     pub attestations: u32,
     /// The number of its blocks today, and of those that were due.

@@ -18,6 +18,7 @@ mod rivals;
 mod screen;
 pub mod words;
 
+pub use diagnose::bakers::BEHIND_MAX;
 pub use diagnose::{needed_keys, unknown_to, voting_command};
 pub use facts::{Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, Role, Silence, Stuck};
 pub use headline::{Headline, Outlook};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
-use tezos::{Kind, PublicKeyHash};
+use tezos::{Kind, Level, PublicKeyHash};
 
-use crate::diagnose::{diagnose, waits};
+use crate::diagnose::{bakers, diagnose, waits};
 use crate::words::count;
 use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Problem, UnsignedRequest};
 
@@ -51,6 +51,9 @@ pub struct KeyToday {
     pub blocks: u32,
     /// The number of blocks that it should have made, if that is known.
     pub blocks_due: Option<u32>,
+    /// If it has several authorized keys: those that have baked, each with the last level that it got.
+    #[serde(default)]
+    pub bakers: BTreeMap<PublicKeyHash, Level>,
     /// The number of pending denunciations of its baker.
     pub denunciations: u32,
     /// The proof that another signer uses it, while that keeps it disabled.
@@ -150,7 +153,7 @@ fn today(facts: &Facts, key: &KeyFacts, problem: Option<&Problem>) -> KeyToday {
         None if !key.enabled => format!("disabled; {counts}"),
         None if let Some(waits) = waits(facts, key) => waits,
         None if key.baker.is_some() && !key.bakes() => format!("its baker uses another key now; {counts}"),
-        None => counts,
+        None => format!("{counts}{}", bakers::summary(key)),
     };
     KeyToday {
         key: key.hash,
@@ -159,6 +162,7 @@ fn today(facts: &Facts, key: &KeyFacts, problem: Option<&Problem>) -> KeyToday {
         missed: key.missed,
         blocks,
         blocks_due,
+        bakers: key.bakers.clone(),
         denunciations: key.denunciations,
         other_signer,
         problem: problem.map(Problem::to_string),

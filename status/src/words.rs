@@ -1,6 +1,7 @@
 //! Puts times, addresses and lists into words.
 
 use rules::names::Address;
+use tezos::PublicKey;
 
 /// Formats a duration in its largest unit.
 pub fn duration(seconds: u64) -> String {
@@ -40,3 +41,15 @@ pub fn allow_peer(address: &Address) -> String {
 /// What to do about a node without a signer for a key that is in a device.
 pub const NEEDS_DEVICE: &str = "the key is in a device, so it cannot be sent. If that machine has one too, run `quorate setup --signer \
                                 ADDRESS` there. If it only votes, run `quorate setup --signer none` there";
+
+/// Returns the options of `quorate key edit` that authorize exactly these keys.
+pub fn authorizing<'a>(keys: impl IntoIterator<Item = &'a PublicKey>) -> String {
+    Vec::from_iter(keys.into_iter().map(|key| format!("--authorized-key {key}"))).join(" ")
+}
+
+/// How to run two bakers with one key.
+pub const TWO_BAKERS: &str = "\
+Two bakers on one key are experimental. Read two-bakers.md first: they do not save a seed nonce.
+- Start both with `--record-state` and the same vote file.
+- Start only the second with `--pre-emptive-forge-time 0`, so that the first makes the blocks and keeps their nonces.
+- Bind each to its DAL node with `BindsTo=`, `After=` and `WantedBy=`, so that it stops and starts with that node.";

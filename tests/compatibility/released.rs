@@ -49,8 +49,14 @@ async fn every_released_field_route_and_metric_exists_r34() {
             world.ask(&[1, 2], &key, &message).await;
         }
     }
+    // The first of two authorized keys counts as a baker of what was signed.
+    let key = world.key(Curve::Ed25519).hash().to_string();
+    let [one, two] = [Curve::Secp256k1, Curve::P256].map(|curve| format!("--authorized-key={}", world.key(curve)));
+    world.quorate(1, &["key", "edit", &key, "--yes", &one]).await;
+    world.quorate(1, &["key", "edit", &key, "--yes", &one, &two]).await;
     commands(&world, &mut found).await;
     routes(&world, &mut found).await;
+    world.quorate(1, &["key", "edit", &key, "--yes", "--authorized-key=none"]).await;
     for node in world.cluster.nodes() {
         let audit = fs::read_to_string(node.dir.join("../audit.jsonl")).unwrap();
         for line in audit.lines() {
@@ -237,7 +243,7 @@ fn metric(line: &str) -> String {
     let labels = labels.trim_end_matches('}').split(',').map(|label| {
         let (label, value) = label.split_once('=').unwrap();
         match label {
-            "chain" | "key" | "le" | "peer" | "version" => format!("{label}=*"),
+            "baker" | "chain" | "key" | "le" | "peer" | "version" => format!("{label}=*"),
             _ => format!("{label}={value}"),
         }
     });

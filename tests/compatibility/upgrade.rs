@@ -1,18 +1,18 @@
 //! R34: a new build is installed on one node after the other, while the cluster signs.
 
+use std::env;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::{env, fs};
 
 use cli::dev::config::Plan;
 use cli::dev::deadline::wait_for;
-use cli::dev::process::NodeProcess;
 use rustix::process::Signal;
-use tezos::Curve;
+use tezos::{Curve, Kind};
 
 use crate::cluster::replace_nodes::bake;
-use crate::support::world::{PATIENCE, World, more, plan, quorate};
+use crate::keys::two_bakers::{Baker, shows};
+use crate::support::world::{PATIENCE, World, level_round, more, plan, quorate};
 
 /// Returns the paths of the earlier builds that `make test-all` has made, the oldest first.
 pub(crate) fn earlier_builds() -> Vec<PathBuf> {
@@ -28,17 +28,37 @@ pub(crate) fn earlier_builds() -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn a_rolling_upgrade_loses_no_request_r34() {
-    let builds = earlier_builds();
-    for earlier in &builds {
+    for earlier in &earlier_builds() {
         for leader_first in [true, false] {
-            // One step back is possible, as long as the log format is the same.
-            let goes_back = leader_first && Some(earlier) == builds.last();
-            upgrade(earlier, leader_first, goes_back).await;
+            upgrade(earlier, leader_first).await;
         }
     }
 }
 
-async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
+#[tokio::test]
+async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
+    let earlier = earlier_builds().into_iter().find(|path| path.ends_with("quorate-31c1fa0")).unwrap();
+    let mut world = World::create(Plan { program: earlier.clone(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await;
+    // After the restart of node 3, a new node leads.
+    for (id, program) in [(1, Path::new(quorate())), (2, Path::new(quorate())), (3, &earlier)] {
+        restart(&mut world, id, program).await;
+    }
+    let [a, b] = Baker::two(&world, Curve::Ed25519).await;
+    a.ask(Kind::Attestation, (1, 0), 0).await.signature();
+    b.ask(Kind::Preattestation, (1, 1), 1).await.signature();
+    // An earlier node stops at an entry that it cannot read. So this also shows that a node can still go back.
+    restart(&mut world, 2, &earlier).await;
+    for id in [2, 3] {
+        world.marked(id, &world.key(Curve::Ed25519), Kind::Preattestation, level_round(1, 1)).await;
+        shows(&world, 1, "/nodes", r#""log_format":2"#).await;
+        restart(&mut world, id, Path::new(quorate())).await;
+    }
+    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    a.ask(Kind::Attestation, (2, 0), 0).await.signature();
+    assert!(b.ask(Kind::Preattestation, (2, 1), 1).await.conflict().contains("waits for baker"));
+}
+
+async fn upgrade(earlier: &Path, leader_first: bool) {
     let curves = [Curve::Ed25519, Curve::P256];
     let plan = Plan { program: earlier.to_owned(), ..plan(&curves) };
     let mut world = World::create(plan, |_node| {}).await;
@@ -68,13 +88,8 @@ async fn upgrade(earlier: &Path, leader_first: bool, goes_back: bool) {
         let status = status.await.unwrap();
         assert_eq!(status.contains("different versions"), differs && count < 3, "{status}");
     }
+    shows(&world, 1, "/nodes", &format!(r#""log_format":{}"#, rules::command::FORMAT)).await;
     more(&signed, 20).await;
-    let mut logs = world.cluster.nodes().iter().map(NodeProcess::log).map(|log| fs::read_to_string(log).unwrap());
-    assert!(logs.any(|log| log.contains("new log format format=2")));
-    for id in (1..=3).filter(|_| goes_back) {
-        restart(&mut world, id, earlier).await;
-        more(&signed, 20).await;
-    }
     stop.store(true, Ordering::Relaxed);
     for baker in bakers {
         baker.await.unwrap();

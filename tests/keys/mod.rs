@@ -11,3 +11,4 @@ mod key_warnings;
 pub(crate) mod migrate;
 mod shared_key;
 mod token_commands;
+pub(crate) mod two_bakers;

@@ -10,8 +10,8 @@ from wallet import Wallet, take
 
 def main(words: list[str]) -> None:
     wallet = Wallet(words)
-    take(words, "--liquidity-baking-toggle-vote", "--votefile", "--dal-node")
-    match words:
+    take(words, "--liquidity-baking-toggle-vote", "--votefile", "--dal-node", "--pre-emptive-forge-time")
+    match [word for word in words if word != "--record-state"]:
         case ["run", "with", "local", "node", _, *named] | ["run", "remotely", *named]:
             # Without names, the first name of a key in the alphabet signs. Otherwise, its newest one.
             first = {wallet.hashes[name]: name for name in sorted(wallet.secrets, reverse=True)}

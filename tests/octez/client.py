@@ -43,6 +43,10 @@ def manage_keys(wallet: Wallet, words: list[str], is_mainnet: bool) -> bool:
             print(f"Hash: {wallet.key(name)}\nPublic Key: {wallet.publics[name]['key']}")
             if option:
                 print(f"Secret Key: {wallet.secrets[name]}")
+        case ["forget", "address", name] if force:
+            for file in "secret_keys", "public_keys", "public_key_hashs":
+                entries = [{"name": other, "value": value} for other, value in wallet.read(file).items() if other != name]
+                (wallet.directory / file).write_text(json.dumps(entries))
         case ["list", "known", "addresses"]:
             print(*(f"{name}: {key}" for name, key in wallet.hashes.items()), sep="\n")
         case ["import", "keys", "from", "mnemonic", _]:

@@ -14,6 +14,7 @@ use tezos::Curve;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
+use crate::keys::two_bakers::{Baker, shows};
 use crate::status::outages;
 use crate::support::world::{PATIENCE, World, attestation, directory, level_round};
 
@@ -98,6 +99,8 @@ async fn prometheus_reads_every_metric_of_the_alerts_and_the_dashboard() {
     let key = world.key(Curve::Ed25519);
     let message = attestation(&key, level_round(1, 0), 0);
     world.ask(&[1], &key, &message).await.signature();
+    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    Baker::two(&world, Curve::Ed25519).await[0].ask(tezos::Kind::Attestation, (2, 0), 0).await.signature();
     let nodes = (1..=3).map(|id| format!("'127.0.0.1:{}'", world.node(id).ports().ops)).collect::<Vec<_>>().join(", ");
     let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/quorate.rules.yaml");
     let prometheus = Monitor::start(

@@ -17,6 +17,22 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateConflict",alertstate="firing",job="quorate",key="tz1a",severity="page"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateOldNodes",alertstate="firing",job="quorate",severity="page"}', value: 1 }
 
+  - name: one of two bakers stops, and what the other one got first pages nobody
+    interval: 1m
+    input_series:
+      - { series: 'quorate_baker_level{job="quorate",instance="n1",key="tz4a",baker="tz1a"}', values: "100+10x20" }
+      - { series: 'quorate_baker_level{job="quorate",instance="n2",key="tz4a",baker="tz1a"}', values: "100x20" }
+      - { series: 'quorate_baker_level{job="quorate",instance="n1",key="tz4a",baker="tz1b"}', values: "100x20" }
+      - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="other_baker"}', values: "0+20x20" }
+      - { series: 'quorate_refusals_total{job="quorate",instance="n1",reason="disabled"}', values: "0x20" }
+      - { series: 'quorate_failures_total{job="quorate",instance="n1",reason="timeout"}', values: "0x20" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateBakerSilent",alertstate="firing",baker="tz1b",job="quorate",severity="ticket"}', value: 1 }
+
   - name: the baker is deactivated, and a new protocol is coming
     interval: 15s
     input_series:

@@ -135,6 +135,7 @@ impl Count {
             | Event::OtherDisk { .. }
             | Event::Signed { .. }
             | Event::Part { .. }
+            | Event::Bakers { .. }
             | Event::Traitor { .. }
             | Event::Combined { .. }
             | Event::Released { .. }

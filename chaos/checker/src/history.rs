@@ -278,6 +278,11 @@ pub enum Event {
         /// The message, hexadecimal.
         bytes: String,
     },
+    /// Each client of a key has a separate request key. This comes before their first request.
+    Bakers {
+        /// The key.
+        key: String,
+    },
     /// The test has taken over a node. Only the promises of shared keys count in such a run.
     Traitor {
         /// The node.

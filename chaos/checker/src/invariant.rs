@@ -1,6 +1,7 @@
 //! The checks of the invariants.
 
 mod agreement;
+mod bakers;
 mod convergence;
 mod disabled_in_log;
 mod durable;
@@ -85,6 +86,7 @@ fn of_one_cluster<'c>() -> Vec<Box<dyn Check<'c> + 'c>> {
         Box::<agreement::Agreement<'c>>::default(),
         Box::<requested::Requested>::default(),
         Box::<reported::Reported>::default(),
+        Box::<bakers::Bakers<'c>>::default(),
         Box::<reason::Reasons<'c>>::default(),
         Box::<members::Members<'c>>::default(),
         Box::<new_voters::NewVoters>::default(),

@@ -256,7 +256,7 @@ impl<'h> Parser<'h> {
                 parsed.message = self.message(key, bytes);
                 parsed.signature = Some(self.signature(signature));
             }
-            Event::Part { key, bytes, .. } | Event::Combined { key, bytes } => {
+            Event::Part { key, bytes, .. } | Event::Combined { key, bytes } | Event::Refused { key, bytes, .. } => {
                 parsed.message = self.message(key, bytes);
             }
             _ => {}

@@ -57,6 +57,10 @@ pub enum Invariant {
     I23,
     /// A traitor gets no signature that no baker has requested, and none of an operation.
     I24,
+    /// If a baker gets an attestation, no preattestation of a later round of that level is released unless it has asked for it.
+    I25,
+    /// A block is refused as `other_baker` only because of another baker, and as `conflict` only because of the same one.
+    I26,
     /// The history proves nothing: it is incomplete or contradictory, or nothing was signed. This
     /// says nothing about the signer.
     Evidence,
@@ -64,7 +68,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants, in the order of their numbers.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -89,6 +93,8 @@ impl Invariant {
         Self::I22,
         Self::I23,
         Self::I24,
+        Self::I25,
+        Self::I26,
         Self::Evidence,
     ];
 
@@ -119,6 +125,8 @@ impl Invariant {
             Self::I22 => "a node's parts are for one message per level and round",
             Self::I23 => "parts only for consensus messages that a baker has requested",
             Self::I24 => "a traitor gets only consensus messages that a baker has requested",
+            Self::I25 => "a later round has the consent of each baker that may be locked",
+            Self::I26 => "only a baker's conflict with itself is a conflict",
             Self::Evidence => "the history is complete, and something was signed",
         }
     }

@@ -31,7 +31,13 @@ static RUN: LazyLock<[u8; 2]> = LazyLock::new(|| {
     [high, low]
 });
 
-static BAKER: LazyLock<Option<SecretKey>> = LazyLock::new(|| SecretKey::parse(BAKER_SECRET).ok());
+/// Those of two bakers. The nodes with shares trust the first.
+pub(super) static REQUEST_KEYS: LazyLock<Vec<SecretKey>> = LazyLock::new(|| {
+    [SecretKey::parse(BAKER_SECRET).ok(), SecretKey::generate(tezos::Curve::Ed25519).ok()]
+        .into_iter()
+        .flatten()
+        .collect()
+});
 
 /// A key in a signer.
 #[derive(Clone, Debug)]
@@ -41,7 +47,7 @@ pub struct Signer {
     /// What comes before `/keys`.
     prefix: String,
     pub(super) key: PublicKeyHash,
-    signs_requests: bool,
+    bakers: usize,
 }
 
 /// One connection to a signer. It is opened again if the signer closes it after a response.
@@ -61,9 +67,9 @@ impl Signer {
         Ok(format!("{url}/{key}").parse()?)
     }
 
-    /// Sets whether the baker signs its requests, as it must for a shared key.
-    pub(super) fn signing_requests(self, signs_requests: bool) -> Self {
-        Self { signs_requests, ..self }
+    /// Sets how many bakers sign their requests. They take turns.
+    pub(super) fn signing_requests(self, bakers: usize) -> Self {
+        Self { bakers, ..self }
     }
 
     /// Checks that the signer makes valid signatures. The measurements have no time for that.
@@ -100,7 +106,7 @@ impl FromStr for Signer {
             address: format!("{host}:{port}"),
             prefix: prefix.trim_end_matches("/keys").to_owned(),
             key: key.parse().map_err(|error| format!("{error}; {expected}"))?,
-            signs_requests: false,
+            bakers: 0,
         })
     }
 }
@@ -114,11 +120,11 @@ impl fmt::Display for Signer {
 impl Connection<'_> {
     /// Returns an HTTP request for a signature that nobody has asked for yet.
     pub(super) fn request(&self) -> Result<String, Error> {
-        let Signer { address, prefix, key, signs_requests } = self.signer;
+        let Signer { address, prefix, key, bakers } = self.signer;
         let round = Round::new(ROUND.fetch_add(1, Ordering::Relaxed)).ok_or("no round is left")?;
         let level_round = LevelRound::new(Level::ZERO.next().unwrap_or_default(), round);
         let message = consensus(key.curve(), Kind::Attestation, self.chain, level_round, 0);
-        let baker = BAKER.as_ref().filter(|_| *signs_requests);
+        let baker = usize::try_from(round.get())?.checked_rem(*bakers).and_then(|turn| REQUEST_KEYS.get(turn));
         let signature = baker.map(|baker| baker.sign(&authentication_message(key, &message)));
         let query = signature.map(|signature| format!("?authentication={signature}"));
         let (message, query) = (hex::encode(message), query.unwrap_or_default());

@@ -217,6 +217,6 @@ impl Baker {
 const UNKNOWN_KEY: u16 = 404;
 
 /// Returns whether a node has signed or refused, so that no other node need be asked.
-fn is_decision(answer: &Answer) -> bool {
+pub(super) fn is_decision(answer: &Answer) -> bool {
     !matches!(answer.status, 0 | 500 | 502 | 503)
 }

@@ -78,6 +78,12 @@ pub fn pair(curve: Curve, set: usize) -> Option<Arc<Pair>> {
     of_curve.nth(set).cloned()
 }
 
+/// Returns the request key of one of the bakers 1 to 3 that keep their locks.
+#[must_use]
+pub fn request_key(client: u64) -> Option<Arc<Pair>> {
+    pair(Curve::Ed25519, client.checked_sub(1)?.try_into().ok()?)
+}
+
 static KEYS: LazyLock<Vec<Arc<Pair>>> = LazyLock::new(|| {
     let pairs = WRITTEN.iter().filter_map(|text| read(text));
     pairs.map(Arc::new).collect()

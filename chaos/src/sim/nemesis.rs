@@ -64,6 +64,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         | Theme::Restarts
         | Theme::Signers
         | Theme::Devices
+        | Theme::Bakers
         | Theme::Disks
         | Theme::Drills
         | Theme::Rivals
@@ -161,7 +162,7 @@ impl Nemesis {
 /// Returns the faults of a theme with their weights.
 const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
     match theme {
-        Theme::Mixed | Theme::Shares => MIXED,
+        Theme::Mixed | Theme::Shares | Theme::Bakers => MIXED,
         Theme::Elections => ELECTIONS,
         Theme::Restarts => RESTARTS,
         Theme::Signers | Theme::Devices => SIGNERS,

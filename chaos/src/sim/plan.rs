@@ -43,6 +43,8 @@ pub enum Theme {
     Rivals,
     /// Keys in devices: first one fault at a time, which must cost no level, then many. No seed draws this theme.
     Devices,
+    /// All faults, while two or three bakers keep their locks. No seed draws this theme.
+    Bakers,
 }
 
 /// The parameters of a schedule.
@@ -97,6 +99,8 @@ pub struct KeyPlan {
     pub conflicting: bool,
     /// Whether each node has only a share of it.
     pub is_shared: bool,
+    /// The number of further bakers, which keep their locks and have separate request keys.
+    pub locking_bakers: u64,
 }
 
 /// The chain of most messages: mainnet.
@@ -128,9 +132,9 @@ impl Plan {
                 (100, 900)
             }
             Theme::Disks => (200, 600),
-            Theme::Members | Theme::Traitor | Theme::Drills | Theme::Rivals => (300, 1_500),
+            Theme::Members | Theme::Bakers | Theme::Traitor | Theme::Drills | Theme::Rivals => (300, 1_500),
         };
-        let short = theme == Theme::Snapshots || dice.chance(200);
+        let short = theme == Theme::Snapshots || dice.chance(if theme == Theme::Bakers { 500 } else { 200 });
         let (snapshot_every, snapshot_keep) = if short {
             (dice.between(8, 40), dice.between(0, 12))
         } else {
@@ -139,6 +143,8 @@ impl Plan {
         let level_ms = *dice.weighted(&[(1, 6_000), (2, 2_000), (3, 1_000), (3, 500), (2, 250)]).unwrap_or(&1_000);
         // BLS takes real time, and a traitor needs few levels.
         let level_ms = level_ms.max(if theme == Theme::Traitor { 1_000 } else { 0 });
+        // For these bakers, this is a round.
+        let level_ms = if theme == Theme::Bakers { 300 } else { level_ms };
         let keys = keys(&mut dice, theme);
         let mut plan = Self {
             seed,
@@ -242,6 +248,7 @@ impl Theme {
             Self::Drills => "drills",
             Self::Rivals => "rivals",
             Self::Devices => "devices",
+            Self::Bakers => "bakers",
         }
     }
 }
@@ -263,6 +270,7 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         | Theme::Restarts
         | Theme::Signers
         | Theme::Devices
+        | Theme::Bakers
         | Theme::Operators
         | Theme::Snapshots
         | Theme::Members
@@ -287,6 +295,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
         bakers: 2,
         conflicting: true,
         is_shared: false,
+        locking_bakers: 0,
     };
     let hsm_key = |dice: &mut Dice, set: usize| KeyPlan {
         curve: if dice.chance(200) { Curve::P256 } else { Curve::Secp256k1 },
@@ -299,10 +308,15 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
         bakers: 2,
         conflicting: dice.chance(400),
         is_shared: false,
+        locking_bakers: 0,
     };
     let mut keys = vec![anchor];
     match theme {
         Theme::Drills => {}
+        Theme::Bakers => {
+            keys.push(with_locks(hsm_key(dice, 1), dice));
+            keys.iter_mut().for_each(|key| key.bakers = 0);
+        }
         Theme::Devices => {
             let start_level = first(dice).saturating_add(super::device_drill::LEVELS);
             return vec![KeyPlan { start_level, ..hsm_key(dice, 0) }, hsm_key(dice, 1)];
@@ -347,6 +361,7 @@ fn shared(dice: &mut Dice, set: usize, bakers: u64) -> KeyPlan {
         bakers,
         conflicting: bakers > 1,
         is_shared: true,
+        locking_bakers: 0,
     }
 }
 
@@ -364,6 +379,7 @@ fn moved(dice: &mut Dice, set: usize) -> KeyPlan {
         bakers: 2,
         conflicting: dice.chance(500),
         is_shared: false,
+        locking_bakers: 0,
     }
 }
 
@@ -382,5 +398,16 @@ fn imported(dice: &mut Dice, set: usize) -> KeyPlan {
         bakers: 2,
         conflicting: dice.chance(500),
         is_shared: false,
+        locking_bakers: 0,
     }
+}
+
+/// Gives a key bakers that keep their locks. Most such keys have the fastest curve, because there are many requests.
+fn with_locks(key: KeyPlan, dice: &mut Dice) -> KeyPlan {
+    let (curve, signatures) = match dice.between(0, 9) {
+        0 => (key.curve, key.signatures),
+        1..=3 => (Curve::Ed25519, key.signatures),
+        _ => (Curve::Ed25519, SignatureMode::Deterministic),
+    };
+    KeyPlan { curve, signatures, locking_bakers: if dice.chance(200) { 3 } else { 2 }, ..key }
 }

@@ -110,7 +110,11 @@ impl AuditSink for HistoryRecorder {
             | AuditEvent::Signed { .. }
             | AuditEvent::Durable { .. }
             | AuditEvent::Truncated { .. } => {}
-            AuditEvent::Refused { reason, .. } => coverage.count(&format!("refused: {reason}")),
+            AuditEvent::Refused { entry: at, key, bytes, reason, .. } => {
+                coverage.count(&format!("refused: {reason}"));
+                let (key, bytes, reason) = (key_text(key), hex::encode(bytes), reason.to_owned());
+                history.write(Event::Refused { node, entry: at.map(entry), key, bytes, reason });
+            }
         }
     }
 }

@@ -15,7 +15,9 @@ use tokio::time::{sleep, timeout};
 
 use super::fault_point::FaultPoint;
 use super::host::Running;
+use super::keys::request_key;
 use super::network::Machine;
+use super::plan::Theme;
 use super::recorder::key_text;
 use super::shares;
 use super::world::World;
@@ -69,7 +71,11 @@ pub async fn send(world: &Arc<World>, machine: Machine, signing: &SigningRequest
         world.overheard.lock().push(signed.clone());
         signed.authentication
     });
-    let posted = http_request(signing, authentication.flatten());
+    let authentication = authentication.flatten().or_else(|| {
+        let own = request_key(signing.client).filter(|_| world.plan.theme == Theme::Bakers)?;
+        shares::signed_request(Some(&own), signing.key, signing.bytes.clone()).authentication
+    });
+    let posted = http_request(signing, authentication);
     sleep(timing.one_way).await;
     let running = world.host(machine).and_then(|host| host.running());
     let answer = match running.filter(|running| running.process.is_alive()) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use checker::history::{Event, Line};
 use checker::{CheckResult, Invariant};
 use raft_store::identity::ClusterState;
+use rules::command::{FORMAT, OperatorCommand};
 use tokio::runtime::{Builder, RngSeed};
 use tokio::time::Instant;
 
@@ -150,6 +151,10 @@ async fn create_cluster(world: &Arc<World>) -> Option<Operator> {
         world.add_unexplained(format!("no leader after bootstrap: {created:?}"));
         return None;
     }
+    // The rule for several bakers holds only from that format on.
+    if world.plan.theme == Theme::Bakers {
+        operator.insist(OperatorCommand::Format { format: FORMAT }).await.ok()?;
+    }
     match operator.enroll_first_keys().await {
         Ok(()) => Some(operator),
         Err(reason) => {
@@ -166,6 +171,9 @@ fn start_bakers(world: &Arc<World>) {
         let Some(pair) = pair(plan.curve, plan.set) else {
             continue;
         };
+        if plan.locking_bakers > 0 {
+            tokio::spawn(super::tenderbake::bake(Arc::clone(world), plan.clone(), pair.public().hash()));
+        }
         for _ in 0..plan.bakers {
             client = client.saturating_add(1);
             let baker = Baker::new(world, client, plan, pair.public().hash());

@@ -152,7 +152,13 @@ impl Traitor {
             Ok(SignableMessage::Consensus(it)) => Some(Advance::new(split.sharing.public_key(), &it)),
             Ok(SignableMessage::Operation(_)) | Err(_) => None,
         };
-        let actions = open.into_iter().chain(advance.map(Action::Advance)).collect();
+        // The open policy has two authorized keys, so the entry must name one.
+        let baker = shares::baker().filter(|_| replica.state().format >= rules::command::BAKERS_FORMAT);
+        let advance = advance.map(|advance| match baker {
+            Some(baker) => Action::AdvanceFor { baker: baker.public().hash(), advance },
+            None => Action::Advance(advance),
+        });
+        let actions = open.into_iter().chain(advance).collect();
         let link = forger::Link { world: &self.world, host: &self.host, running, victim, theirs: &theirs };
         let (dice, count) =
             (&mut self.dice, |what| link.world.coverage.count(&format!("traitor: a node took its {what}")));

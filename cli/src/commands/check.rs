@@ -5,6 +5,7 @@ mod cluster;
 pub(super) mod devices;
 pub(super) mod findings;
 mod machine;
+mod requests;
 pub(super) mod wallets;
 
 use std::path::Path;

@@ -2,7 +2,9 @@
 //!
 //! **Invariant:** it changes no file of a person without a yes and a copy, and guesses no name.
 
+mod client;
 mod plan;
+mod second_baker;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,7 +19,8 @@ use status::Cost;
 use status::words::and;
 use tezos::{PublicKey, PublicKeyHash};
 
-use self::plan::{Client, Plan};
+use self::client::Client;
+use self::plan::Plan;
 use super::args::key_hash;
 use super::check::baker::{self, closed, firewall, through, try_ports};
 use super::check::findings::{Findings, found};
@@ -26,9 +29,7 @@ use crate::local::balancer::{self, Balancer, PROGRAM, USUAL, get};
 use crate::local::machine::Machine;
 use crate::local::octez::{Line, Program, account};
 use crate::local::output::{self, note};
-
-/// The name of the request key in a wallet.
-const REQUESTS: &str = "quorate-requests";
+use crate::local::wallets::REQUESTS;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Connect {
@@ -93,7 +94,6 @@ impl Connect {
             Some(old) => self.update(machine, &old, &roster, &clients)?,
             None => Balancer::new(&roster, machine, self.listen, &programs)?,
         };
-        self.start(machine, &balancer, &roster, &mut findings).await?;
         let url = balancer.url();
         let mut is_other = join_all(clients.iter().map(|it| it.has_other_chain(&roster))).await.into_iter();
         let mut signers = stoppable.as_slice();
@@ -105,9 +105,11 @@ impl Connect {
                 client.wallet.0.display()
             ));
         }
+        second_baker::check(&clients, (&roster, &balancer), &self.key).await?;
+        self.start(machine, &balancer, &roster, &mut findings).await?;
         let mut answers = join_all(roster.nodes.iter().map(|node| through(&url, node))).await.into_iter();
         if answers.any(|problem| problem.is_none()) {
-            let plan = Plan::new(signers, &clients, (&roster, &url), &self.key)?;
+            let plan = Plan::new(signers, &clients, (&roster, &url), &self.key).await?;
             self.agree(&[&*plan.lines, &plan.starts].concat())?;
             execute(&plan.lines, &plan.starts)?;
             plan.check_imports()?;
@@ -231,14 +233,9 @@ impl Connect {
     }
 
     async fn request_key(&self, client: &Client<'_>) -> Result<(), ExitError> {
-        if client.aliases.iter().all(|it| it.name != REQUESTS) {
-            // octez knows this option only while it reaches a node of Mainnet. Otherwise, it does not encrypt.
-            let version = get(&format!("{}/version", client.endpoint.trim_end_matches('/')), None).await;
-            let option = version.is_ok_and(|got| got.body.contains("\"TEZOS_MAINNET")).then_some("--unencrypted");
+        if let Some(create) = client.create_request_key().await {
             let directory = (!client.wallet.0.exists()).then(|| client.prepare());
-            let lines = Vec::from_iter(
-                directory.into_iter().chain([client.line(["gen", "keys", REQUESTS].into_iter().chain(option))]),
-            );
+            let lines = Vec::from_iter(directory.into_iter().chain([create]));
             self.agree(&lines).and_then(|()| execute(&lines, &[]))?;
         }
         let shown = client.line(["show", "address", REQUESTS]).run_for("60")?;

@@ -14,6 +14,7 @@ pub fn of<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorC
         [
             missing_companions(&enabled),
             other_authorized_keys(&enabled),
+            repeated_authorized_keys(&enabled),
             half_ballots(&enabled),
             shared_keys(now, &enabled),
             dropped_chains(now, state),
@@ -82,6 +83,12 @@ fn other_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
     warnings
 }
 
+fn repeated_authorized_keys(keys: &[&EnrolledKey]) -> Vec<String> {
+    let repeated = keys.iter().filter(|key| key.policy.clients().len() < key.policy.authorized_keys.len());
+    let advice = "If two bakers have it, they can harm consensus; give the second an empty wallet, and run `quorate connect` there";
+    repeated.map(|key| format!("{} has one authorized key twice. {advice}", key.public_key.hash())).collect()
+}
+
 fn half_ballots(keys: &[&EnrolledKey]) -> Vec<String> {
     let half = keys
         .iter()
@@ -99,6 +106,12 @@ fn shared_keys(now: &KeyReports, keys: &[&EnrolledKey]) -> Vec<String> {
             warnings.push(format!(
                 "{hash} is shared, so it never signs an operation. Use it as a consensus or companion key, with \
                  `--operation none`"
+            ));
+        }
+        if policy.clients().len() > 1 {
+            warnings.push(format!(
+                "{hash} is shared, so run only one baker: with two, one hacked node can get two blocks signed. Give it \
+                 one authorized key"
             ));
         }
         let authorized = &policy.authorized_keys;

@@ -8,11 +8,15 @@ use node::input::{self, WRITTEN_BYTES_MAX};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tezos::PublicKeyHash;
 use tezos::typed::trim;
+use tezos::{Level, PublicKey, PublicKeyHash};
 use zeroize::Zeroizing;
 
 use super::octez::Program;
+use crate::migrate::octez_baker;
+
+/// The name of the request key in a wallet.
+pub(crate) const REQUESTS: &str = "quorate-requests";
 
 /// The beginning of the name of a copy in a wallet.
 pub(crate) const COPY: &str = "before-quorate-";
@@ -101,6 +105,25 @@ impl Wallet {
             Some(Alias { name, key: value.parse().ok()?, signs })
         };
         Some(self.json::<Vec<_>>("public_key_hashs")?.into_iter().filter_map(alias).collect())
+    }
+
+    /// Returns the public key of a name. Older versions of octez store only its locator.
+    pub(crate) fn public_key(&self, name: &str) -> Option<PublicKey> {
+        let value = self.json::<Vec<Named<Value>>>("public_keys")?.into_iter().find(|it| it.name == name)?.value;
+        value.get("key").unwrap_or(&value).as_str()?.trim_start_matches("unencrypted:").parse().ok()
+    }
+
+    /// Returns the highest level for which a baker has asked with this wallet and key, on any chain.
+    pub(crate) fn asked_up_to(&self, key: PublicKeyHash) -> Option<Level> {
+        let files = below(&self.0).filter_map(|path| {
+            let name = path.file_name()?.to_str()?;
+            octez_baker::watermarks(name, octez_baker::chain_of(name)?, &self.text(name)?).ok()
+        });
+        files
+            .flatten()
+            .filter(|it| it.key == key.to_string())
+            .filter_map(|it| Level::new(it.level.try_into().ok()?))
+            .max()
     }
 
     /// Returns the name under which it has the secret of a key.

@@ -23,6 +23,20 @@ pub(crate) fn signed<'a>(
     })
 }
 
+/// Returns the last level of each baker. A wrong request far above the attestations must not put the others behind.
+fn bakers(key: &EnrolledKey, chain: ChainId) -> BTreeMap<PublicKeyHash, Level> {
+    let next = key
+        .watermarks
+        .get(&(chain, Kind::Attestation))
+        .and_then(|it| it.level_round.level.next())
+        .unwrap_or(Level::MAX);
+    key.bakers_on(chain)
+        .filter_map(|(baker, it)| {
+            Some((baker, it.given.values().map(|at| at.level).filter(|level| *level <= next).max()?))
+        })
+        .collect()
+}
+
 impl Observer {
     /// `now_s` is the time of the leader's clock.
     pub(super) fn enrolled(&self, now_s: u64) -> BTreeMap<PublicKeyHash, KeyFacts> {
@@ -47,6 +61,8 @@ impl Observer {
                     .first_level(chain)
                     .filter(|first| key.highest(chain).is_none_or(|at| at.level < *first))
             };
+            let chains = chain.into_iter().chain(signed.last().map(|(chain, ..)| *chain));
+            let bakers = chains.map(|chain| bakers(key, chain)).find(|it| !it.is_empty()).unwrap_or_default();
             let blocks = tally.map_or(0, |tally| tally.blocks.count);
             // Not if the octez-node has been silent for minutes.
             let is_current = |at_s| age(at_s) < (self.config.times.minute().saturating_mul(5).as_secs() / 2);
@@ -62,6 +78,7 @@ impl Observer {
                 signed: signed.into_iter().map(|(_, kind, level, age_s)| (kind, (level, age_s))).collect(),
                 attested: levels(Kind::Attestation),
                 baked: levels(Kind::Block),
+                bakers,
                 attestations: tally.map_or(0, |tally| tally.attestations.count),
                 blocks: (blocks, tally.and_then(|tally| tally.blocks_missed?.checked_add(blocks))),
                 is_partial: tally.is_some_and(|tally| tally.is_partial),

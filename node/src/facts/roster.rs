@@ -1,11 +1,13 @@
 //! What a baker's machine must know of the cluster: `GET /nodes`.
 
+use std::collections::BTreeMap;
+
 use rules::names::{Address, NodeName};
 use rules::state::{Chains, KeyRole};
 use serde::{Deserialize, Serialize};
 use status::{KeyFacts, NodeReport};
 use tezos::message::OperationName;
-use tezos::{ChainId, Kind, Level, PublicKeyHash};
+use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
 use super::{Observer, milliseconds};
 
@@ -21,6 +23,8 @@ pub struct Roster {
     pub https: bool,
     /// The time limit of a request.
     pub deadline_ms: u64,
+    /// The log format that the nodes have agreed on.
+    pub log_format: u16,
     /// The enabled keys.
     pub keys: Vec<RosterKey>,
 }
@@ -48,7 +52,11 @@ pub struct RosterKey {
     /// The chains that it signs on, unless that is any.
     pub chains: Option<Vec<ChainId>>,
     /// The keys that may sign its requests. Without any, everybody may ask.
-    pub authorized_keys: Vec<PublicKeyHash>,
+    pub authorized_keys: Vec<PublicKey>,
+    /// Those of them that have baked, each with the last level that it got.
+    pub bakers: BTreeMap<PublicKeyHash, Level>,
+    /// Whether each node has only a share of it.
+    pub shared: bool,
     /// Whether it signs for `octez-client sign message`.
     pub signs_text: bool,
     /// The last levels that it has attested, the newest first.
@@ -57,7 +65,25 @@ pub struct RosterKey {
     pub attested_s: Option<u64>,
 }
 
+impl Roster {
+    /// Returns the key, if all others are companions. Otherwise, only a person knows which keys a baker has.
+    pub fn only_key(&self) -> Option<&RosterKey> {
+        let mut main = self.keys.iter().filter(|it| it.role != KeyRole::Companion);
+        main.next().filter(|_| main.next().is_none())
+    }
+}
+
 impl RosterKey {
+    /// Returns whether this is one of its authorized keys.
+    pub fn authorizes(&self, client: PublicKeyHash) -> bool {
+        self.authorized_keys.iter().any(|it| it.hash() == client)
+    }
+
+    /// Returns whether a baker with this last level bakes now. The slower of two may lack the newest one.
+    pub fn is_current(&self, level: Level) -> bool {
+        self.is_baking() && self.attested.iter().take(2).min().is_none_or(|last| level >= *last)
+    }
+
     /// Returns whether a baker has used it in the last minute.
     pub fn is_baking(&self) -> bool {
         self.attested_s.is_some_and(|age_s| age_s < 60)
@@ -84,6 +110,7 @@ impl Observer {
             let mut attested = key.attested.clone();
             attested.sort_by(|a, b| b.cmp(a));
             attested.truncate(LEVELS_MAX);
+            let only = key.policy.only_client().zip(key.signed.get(&Kind::Attestation).map(|(level, _)| *level));
             RosterKey {
                 key: key.hash,
                 role: key.policy.role,
@@ -91,7 +118,9 @@ impl Observer {
                     Chains::Listed(chains) => Some(chains.keys().copied().collect()),
                     Chains::Any { .. } => None,
                 },
-                authorized_keys: key.policy.authorized_keys.iter().map(|it| it.hash()).collect(),
+                authorized_keys: key.policy.authorized_keys.clone(),
+                bakers: only.into_iter().chain(key.bakers.clone()).collect(),
+                shared: facts.shared_keys.contains(&key.hash),
                 signs_text: key.policy.operations.contains(&OperationName::FailingNoop)
                     && !facts.shared_keys.contains(&key.hash)
                     && !facts.is_in_device(&key.hash),
@@ -103,6 +132,7 @@ impl Observer {
             nodes: nodes.into_iter().map(|(_, node)| node).collect(),
             https: config.signer.tls.is_some(),
             deadline_ms: milliseconds(config.times.deadline),
+            log_format: self.cluster.replica().map_or(0, |replica| replica.state().format),
             keys: facts.enrolled.values().filter(|key| key.enabled).map(key).collect(),
         }
     }

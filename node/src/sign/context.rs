@@ -119,6 +119,10 @@ impl<'request> RequestContext<'request> {
         if matches!(unsigned, Some((_, Reason::Conflict, _))) && via != Via::Leader {
             metrics.count_conflict(&key);
         }
+        // With two bakers, this happens all day and costs nothing.
+        if matches!(unsigned, Some((_, Reason::OtherBaker, _))) {
+            return;
+        }
         let Sender::Client(client) = self.sender else { return };
         // A follower has not read the message.
         let place = || match SignableMessage::decode(key.curve(), self.request.bytes().to_vec()) {

@@ -305,6 +305,10 @@ impl SignPath {
             GrantDecision::Replay(released) => {
                 return Ok(context.release(&released, true, self.replica.auditor()));
             }
+            // With a shared key, one hacked node could sign the requests of both bakers. That must page.
+            GrantDecision::Refused(Refusal::OtherBaker { level_round, is_same_round: true }) if shared.is_some() => {
+                return Ok(context.refuse(Refusal::Conflict { level_round }));
+            }
             GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
         context.entry = Some(grant.entry());

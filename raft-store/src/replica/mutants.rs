@@ -39,7 +39,11 @@ impl Replica {
                 let outcome = ApplyOutcome::Applied { generation };
                 Some(Ok(self.commit_later(action, outcome, deadline)))
             }
-            Action::Advance(_) | Action::Record(_) | Action::Permit(_) | Action::Command(_) => None,
+            Action::Advance(_)
+            | Action::AdvanceFor { .. }
+            | Action::Record(_)
+            | Action::Permit(_)
+            | Action::Command(_) => None,
         }
     }
 

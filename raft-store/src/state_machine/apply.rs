@@ -69,7 +69,7 @@ pub(super) fn apply(shared: &RwLock<Applied>, auditor: &Auditor, entry: &Entry) 
 impl Applied {
     /// Remembers the time and the level of a grant.
     fn note_grant(&mut self, proposal: &Proposal, outcome: &ApplyOutcome) {
-        if let (Action::Advance(granted), ApplyOutcome::Granted { .. }) = (&proposal.action, outcome) {
+        if let (Some(granted), ApplyOutcome::Granted { .. }) = (proposal.action.advance(), outcome) {
             let watermark = (granted.key, granted.chain, granted.kind);
             let grants = self.grants.entry(watermark).or_default();
             grants.at_s = proposal.at_s;
@@ -108,7 +108,9 @@ fn check_format(proposal: &Proposal, at: LogId) -> io::Result<()> {
             "log entry {at} allows format {format}, and this version reads up to {FORMAT}; \
                  install the version of Quorate that the other nodes run"
         ))),
-        Action::Command(_) | Action::Advance(_) | Action::Record(_) | Action::Permit(_) => Ok(()),
+        Action::Command(_) | Action::Advance(_) | Action::AdvanceFor { .. } | Action::Record(_) | Action::Permit(_) => {
+            Ok(())
+        }
     }
 }
 

@@ -25,7 +25,7 @@ pub fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     push(&mut body, &last.to_form())?;
     #[cfg(feature = "mutants")]
-    let state = &with_stale_watermarks(state);
+    let state = &with_mistakes(state);
     for (key, value) in rows::write_all(state)? {
         push(&mut body, &(ByteBuf::from(key), ByteBuf::from(value)))?;
     }
@@ -34,9 +34,12 @@ pub fn write(last: Option<LogId>, state: &State) -> io::Result<Vec<u8>> {
 }
 
 #[cfg(feature = "mutants")]
-fn with_stale_watermarks(state: &State) -> State {
+fn with_mistakes(state: &State) -> State {
     use rules::mutant::{Mutant, active};
     let mut state = state.clone();
+    if active(Mutant::SnapshotWithoutBakers) {
+        state.keys.values_mut().for_each(|key| key.bakers.clear());
+    }
     if active(Mutant::SnapshotWithStaleWatermark) {
         let keys = state.keys.values_mut();
         for watermark in keys.flat_map(|key| key.watermarks.values_mut()) {
@@ -78,6 +81,13 @@ pub(super) fn check_rises(ours: &State, theirs: &State) -> io::Result<()> {
                 "a snapshot moves key {hash} from generation {} back to {}",
                 ours.generation, theirs.generation
             )));
+        }
+        // Only a command removes the record of a baker.
+        for (name @ (_, baker), old) in ours.bakers.iter().filter(|_| theirs.generation == ours.generation) {
+            let new = |kind| theirs.bakers.get(name)?.given.get(kind);
+            if old.given.iter().any(|(kind, old)| new(kind) < Some(old)) {
+                return Err(damaged(format_args!("a snapshot has forgotten what baker {baker} of key {hash} got")));
+            }
         }
         for ((chain, kind), old) in &ours.watermarks {
             let new = theirs.watermarks.get(&(*chain, *kind));

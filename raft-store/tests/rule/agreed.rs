@@ -165,10 +165,7 @@ fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
     match step {
         Step::Ask(advance) => Some(Action::Advance(advance.clone())),
         Step::Finish { skip, noise } => {
-            let advances = log.iter().filter_map(|entry| match &proposal(entry).action {
-                Action::Advance(advance) => Some(advance.clone()),
-                Action::Record(_) | Action::Permit(_) | Action::Command(_) => None,
-            });
+            let advances = log.iter().filter_map(|entry| proposal(entry).action.advance().cloned());
             let advances: Vec<Advance> = advances.collect();
             let advance = advances.len().checked_sub(1 + skip).map(|at| advances[at].clone())?;
             let signature = signature(*noise);

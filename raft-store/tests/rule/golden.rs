@@ -30,7 +30,7 @@ fn one_of_each() -> Vec<(&'static str, Action)> {
     let advance = block(level_round(1_000_000, 2), message(3));
     vec![
         ("advance", Action::Advance(advance.clone())),
-        ("record", Action::Record(Record { advance, signature: signature(5) })),
+        ("record", Action::Record(Record { advance: advance.clone(), signature: signature(5) })),
         (
             "permit operation",
             Action::Permit(permit(PermitSubject::Operation {
@@ -70,6 +70,7 @@ fn one_of_each() -> Vec<(&'static str, Action)> {
                 signed: vec![(key_hash, CHAIN, level(9))],
             }),
         ),
+        ("advance for", Action::AdvanceFor { baker: crate::bakers::baker('A').hash(), advance }),
     ]
 }
 

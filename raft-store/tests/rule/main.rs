@@ -11,6 +11,7 @@
 )]
 
 mod agreed;
+mod bakers;
 mod first_levels;
 mod golden;
 mod history;

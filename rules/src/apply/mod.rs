@@ -5,6 +5,7 @@
 //! and round. A level that is closed by mistake costs a reward; one that is signed twice gets
 //! slashed.
 
+mod bakers;
 mod nodes;
 mod operator;
 
@@ -35,7 +36,8 @@ pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
         _ if proposal.format() > state.format.max(1) => {
             Err(Refusal::FormatNotAgreed { format: proposal.format(), agreed: state.format })
         }
-        Action::Advance(request) => advance(state, request, at_s),
+        Action::Advance(request) => bakers::advance_for(state, None, request, at_s),
+        Action::AdvanceFor { baker, advance } => bakers::advance_for(state, Some(*baker), advance, at_s),
         Action::Record(record) => self::record(state, record),
         Action::Permit(request) => permit(state, request),
         Action::Command(command) => operator::apply(state, command, at_s),
@@ -44,13 +46,12 @@ pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
 }
 
 /// Decides whether a consensus message may be signed.
-fn advance(state: &mut State, request: &Advance, at_s: u64) -> Result<ApplyOutcome, Refusal> {
+fn advance(key: &mut EnrolledKey, format: u16, request: &Advance, at_s: u64) -> Result<ApplyOutcome, Refusal> {
     let Advance { chain, kind, level_round, digest, .. } = *request;
-    let limit = match state.format {
+    let limit = match format {
         0 => limit_one_rise,
         _ => limit_rise,
     };
-    let key = state.keys.get_mut(&request.key).ok_or(Refusal::UnknownKey)?;
     let watermark = key.watermarks.get(&(chain, kind));
     // What was signed before may be returned again, also for a disabled key.
     if let Some(signature) = watermark.and_then(|watermark| watermark.signature_for(level_round, digest)) {

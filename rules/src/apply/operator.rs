@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use super::{close_up_to, first_level, nodes};
+use super::{bakers, close_up_to, first_level, nodes};
 use crate::command::{
     AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, IMPORTS_MAX, LimitedItem, OperatorCommand, Refusal,
 };
@@ -12,6 +12,15 @@ use crate::mutant::{self, Mutant};
 use crate::state::{Backup, CHAINS_MAX, Chains, EnrolledKey, KEYS_MAX, KeyRole, Policy, SignatureMode, State};
 
 pub(super) fn apply(state: &mut State, command: &OperatorCommand, at_s: u64) -> Result<ApplyOutcome, Refusal> {
+    let only = command.key().and_then(|key| state.keys.get(&key)?.policy.only_client());
+    let outcome = run(state, command, at_s)?;
+    if let Some(key) = command.key() {
+        bakers::follow_policy(state, key, only);
+    }
+    Ok(outcome)
+}
+
+fn run(state: &mut State, command: &OperatorCommand, at_s: u64) -> Result<ApplyOutcome, Refusal> {
     match command {
         OperatorCommand::Enroll(enrollment) => enroll(state, enrollment, at_s),
         OperatorCommand::Edit { key, generation, edit } => {

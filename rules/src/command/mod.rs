@@ -20,7 +20,10 @@ use crate::lost_cluster::LostCluster;
 use crate::member::Member;
 
 /// The newest format of entries that this version reads and applies.
-pub const FORMAT: u16 = 2;
+pub const FORMAT: u16 = 3;
+
+/// The first format that tells the bakers of a key apart.
+pub const BAKERS_FORMAT: u16 = 3;
 
 /// The maximum number of imported watermarks in one [`Enrollment`].
 pub const IMPORTS_MAX: usize = 1024;
@@ -52,6 +55,13 @@ pub enum Action {
     Permit(PermitRequest),
     /// Apply an operator's command.
     Command(OperatorCommand),
+    /// Raise a high watermark of a key that has several authorized keys. Since format 3.
+    AdvanceFor {
+        /// The authorized key that has signed the request.
+        baker: PublicKeyHash,
+        /// The request.
+        advance: Advance,
+    },
 }
 
 /// A request to raise the high watermark of a key, chain and kind.
@@ -180,6 +190,17 @@ impl Proposal {
                 | OperatorCommand::BackedUp { .. },
             ) => 1,
             Action::Command(OperatorCommand::LostCluster { .. }) => 2,
+            Action::AdvanceFor { .. } => BAKERS_FORMAT,
+        }
+    }
+}
+
+impl Action {
+    /// Returns its request to raise a high watermark, if it is one.
+    pub const fn advance(&self) -> Option<&Advance> {
+        match self {
+            Self::Advance(advance) | Self::AdvanceFor { advance, .. } => Some(advance),
+            Self::Record(_) | Self::Permit(_) | Self::Command(_) => None,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tezos::printed::read_line;
-use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, Signature};
+use tezos::{Ballot, ChainId, Digest, Kind, Level, LevelRound, OperationName, PublicKeyHash, Signature};
 
 use crate::state::SignatureMode;
 
@@ -186,6 +186,16 @@ pub enum Refusal {
     /// No key in `bakers` of this node has signed the request for a shared key.
     #[error("no key of `bakers` in its node.toml has signed the request")]
     NotFromBaker,
+    /// Another baker of the key was faster.
+    #[error("{level_round} went to another baker")]
+    OtherBaker {
+        level_round: LevelRound,
+        /// Whether it got another message for this level and round, and not a later one.
+        is_same_round: bool,
+    },
+    /// Another baker of the key may be locked, and has not asked for this preattestation.
+    #[error("{level_round} waits for baker {baker}")]
+    WaitsForBaker { level_round: LevelRound, baker: PublicKeyHash },
 }
 
 /// An item whose number is limited.

@@ -173,7 +173,8 @@ fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
                 last.sender
             ),
             false => format!(
-                "It came from {}. If your baker has just restarted, ignore this. Otherwise, stop the second baker.",
+                "It came from {}. If your baker has just restarted, ignore this. Otherwise, stop the second baker \
+                 until it has a separate request key; see two-bakers.md.",
                 last.sender
             ),
         }),

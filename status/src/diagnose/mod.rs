@@ -3,6 +3,7 @@
 //! **Invariant:** each node and each key gets one cause, the first that explains it. What follows from a cause is not
 //! listed, because its advice would lead the wrong way.
 
+pub(crate) mod bakers;
 mod keys;
 mod nodes;
 mod settings;
@@ -41,6 +42,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
             all.extend(nodes::diagnose(facts));
             if facts.has_leader() {
                 all.extend(keys::diagnose(facts, &found));
+                all.extend(bakers::diagnose(facts));
             }
             all.extend(settings::diagnose(facts));
             all.extend(shares::diagnose(facts));

@@ -1,11 +1,13 @@
 //! The nodes, as a drawing of their links and as a table.
 
+use std::collections::BTreeMap;
 use std::f64::consts::TAU;
 use std::time::Duration;
 
 use maud::{Markup, html};
 
-use crate::words::duration;
+use crate::diagnose::bakers::{Pace, paces};
+use crate::words::{count, duration};
 use crate::{NodeReport, Role, Speed, Status};
 
 type Place<'a> = (&'a NodeReport, f64, f64);
@@ -15,7 +17,7 @@ pub(super) fn section(status: &Status) -> Markup {
     let time = |us| format!("{:.1} ms", Duration::from_micros(us).as_secs_f64() * 1000.0);
     html! {
         section.two {
-            (drawing(status))
+            div { (bakers(status)) (drawing(status)) }
             div {
                 table {
                     tr { th { "Node" } th { "State" } th { "Disk" } th { "Keys" } }
@@ -53,6 +55,39 @@ fn state(node: &NodeReport) -> &'static str {
         Role::Leader => "leader",
         Role::Follower if node.votes_only => "voter",
         Role::Follower => "follower",
+    }
+}
+
+/// Puts the bakers above the nodes, if a key has several. There is room for three, so the worst come first.
+fn bakers(status: &Status) -> Markup {
+    let mut all = BTreeMap::new();
+    for (baker, pace) in status.enrolled.values().flat_map(paces) {
+        all.entry(baker).and_modify(|worst| *worst = pace.max(*worst)).or_insert(pace);
+    }
+    let mut all = Vec::from_iter(all);
+    let places: &[f64] = match all.len() {
+        0 => return html! {},
+        1..=2 => &[-90.0, 90.0],
+        _ => {
+            all.sort_by_key(|(_, pace)| std::cmp::Reverse(*pace));
+            &[-120.0, 0.0, 120.0]
+        }
+    };
+    html! {
+        svg.nodes viewBox="-180 0 360 84" role="img" aria-label="the bakers" {
+            @for ((baker, pace), x) in all.iter().zip(places) {
+                @let (class, state) = match pace {
+                    Pace::Idle => ("idle", "idle".to_owned()),
+                    Pace::Asks => ("", "asks".to_owned()),
+                    Pace::Behind(levels) => ("sick", format!("{} behind", count(*levels, "level"))),
+                };
+                line.link.(class) x1=(x) y1="58" x2=(x * 0.6) y2="84" {}
+                rect.link.(class) x=(x - 56.0) y="2" width="112" height="56" rx="8" { title { (baker) } }
+                text.soft x=(x) y="18" { "baker" }
+                text x=(x) y="34" { (format!("{:.10}", baker.to_string())) }
+                text.soft x=(x) y="49" { (state) }
+            }
+        }
     }
 }
 

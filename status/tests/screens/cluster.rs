@@ -42,6 +42,7 @@ pub(crate) fn key(number: u32) -> KeyFacts {
         signed: [(Kind::Attestation, (level(HEAD), 2)), (Kind::Block, (level(HEAD - 9), 56))].into(),
         attested: (HEAD - 200..=HEAD).filter(|it| it % 17 != 3).map(level).collect(),
         baked: vec![level(HEAD - 9)],
+        bakers: [].into(),
         attestations: 9812,
         blocks: (2, Some(2)),
         is_partial: false,
@@ -151,4 +152,14 @@ pub(crate) fn answered<'a>(facts: &'a mut Facts, reason: Reason, count: u32, tex
         levels: (HEAD + 1 - count..=HEAD).map(level).collect(),
     });
     all.last_mut().unwrap()
+}
+
+/// Gives a key two bakers, of which the second is this number of levels behind.
+pub(crate) fn two_bakers(key: &mut KeyFacts, behind: u32) {
+    let texts = [
+        "edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9",
+        "edpkuTXkJDGcFd5nh6VvMz8phXxU3Bi7h6hqgywNFi1vZTfQNnS1RV",
+    ];
+    key.policy.authorized_keys = texts.map(|text| text.parse().unwrap()).into();
+    key.bakers = key.policy.authorized_keys.iter().map(|it| it.hash()).zip([HEAD, HEAD - behind].map(level)).collect();
 }

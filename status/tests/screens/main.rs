@@ -33,6 +33,7 @@ fn each_situation_has_its_screen() {
         let codes: Vec<_> = status.problems().iter().map(|it| format!("{} {:?}", it.code.name(), it.cost)).collect();
         let screen = match *name {
             "healthy" | "dead node" => format!("{}\n\n", status.cluster_screen()),
+            _ if name.starts_with("two bakers") => format!("{}\n{}", status.keys[0].text, numbered(&status.problems())),
             _ => format!("{}\n{}", status.signing.title, numbered(&status.problems())),
         };
         format!("== {name}: {:?} [{}]\n{screen}", status.signing.outlook, codes.join(", "))
@@ -141,10 +142,16 @@ fn the_page_stays_small_with_5_nodes_and_1000_keys() {
     large.enrolled.values_mut().skip(500).for_each(|key| key.missing = 20);
     large.nodes[0].facts.unreachable.insert(3);
     dead(&mut large, 5);
-    for (name, facts) in [("large", large), ("refused", facts("attestations refused")), ("cut", facts("link cut"))] {
+    for (name, facts) in [
+        ("large", large),
+        ("refused", facts("attestations refused")),
+        ("cut", facts("link cut")),
+        ("bakers", facts("two bakers, one is off")),
+    ] {
         let html = page(&Status::of(facts));
         assert!(html.len() < 80_000 && !html.contains("<script"), "{name}: {}", html.len());
         assert_eq!(html.contains("(and 496 more like it)"), name == "large");
+        assert_eq!(html.matches("<rect").count(), if name == "bakers" { 2 } else { 0 });
         fs::write(Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.html")), html).unwrap();
     }
 }

@@ -5,7 +5,7 @@ use rules::state::{KeyRole, NodeStatus};
 use status::{BakerKey, Facts, Fault, Finding, OldNode, Reason, Rival, Silence, Stuck, Verdict};
 use tezos::{ChainId, Curve, Round, SecretKey};
 
-use crate::cluster::{HEAD, answered, dead, hash, healthy, level, sick, silent, the_key};
+use crate::cluster::{HEAD, answered, dead, hash, healthy, key, level, sick, silent, the_key, two_bakers};
 
 const EDIT: &str = "may not sign attestations; allow it with `quorate key edit KEY --kind block,attestation`";
 
@@ -142,6 +142,25 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     }),
     ("second baker", |it| {
         answered(it, Reason::Conflict, 1, "already signed");
+    }),
+    ("two bakers", |it| two_bakers(the_key(it), 1)),
+    ("two bakers, one reboots", |it| two_bakers(the_key(it), 28)),
+    ("two bakers, one is off", |it| two_bakers(the_key(it), 51)),
+    ("two bakers with few turns", |it| {
+        two_bakers(the_key(it), 300);
+        the_key(it).attested = vec![level(HEAD - 300), level(HEAD)];
+    }),
+    ("two bakers, one without DAL", |it| {
+        two_bakers(the_key(it), 0);
+        let mut companion = key(1);
+        (companion.policy.role, companion.baker) = (KeyRole::Companion, None);
+        two_bakers(&mut companion, 90);
+        it.nodes.iter_mut().for_each(|node| node.can_sign.extend([(hash(1), true)]));
+        it.enrolled.insert(hash(1), companion);
+    }),
+    ("two bakers of a shared key", |it| {
+        two_bakers(the_key(it), 90);
+        it.shared_keys.insert(hash(0));
     }),
     ("granted, but too late", |it| {
         answered(it, Reason::Timeout, 5, "timed out waiting for a majority");

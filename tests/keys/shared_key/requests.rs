@@ -99,3 +99,22 @@ async fn two_keys_of_a_baker_change_their_request_key_in_turn() {
     authorize(&world, &splits[0], &new).await;
     assert!(signs_for(&new_secret, &mut world, &splits[0]).await);
 }
+
+#[tokio::test]
+async fn a_second_baker_of_a_shared_key_still_conflicts() {
+    let (mut world, (other, other_secret)) = (start(&[]).await, request_key());
+    let split = Split::run(&world, "split", &[]).await;
+    split.import(&world, &[1, 2, 3]).await;
+    split.enroll(&world, &[]).await;
+    let both = [split.hash(), "--authorized-key", BAKER, "--authorized-key", &other];
+    for node in [1, 2, 3] {
+        world.quorate(node, &[&["key", "trust"], &both[..]].concat()).await;
+    }
+    assert!(says(&world, 1, &[&["key", "edit", "--yes"], &both[..]].concat(), "so run only one baker").await);
+    let (key, at) = (split.whole(&world).public_key().clone(), world.next_level_round());
+    ask(&world, &key, &attestation(&key, at, 0)).await.signature();
+    let text = ask_as(&other_secret, &world, &key, &attestation(&key, at, 1)).await.conflict();
+    assert!(text.contains("already signed with different data"), "{text}");
+    assert!(signs_for(&other_secret, &mut world, &split).await);
+    says(&world, 2, &["check"], "is shared, and has signed for the bakers").await;
+}

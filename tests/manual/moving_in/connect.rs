@@ -152,6 +152,53 @@ async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
     bakery.refuses("systemctl is-active $BAKER", "inactive");
 }
 
+#[tokio::test]
+async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
+    let Some(mut bakery) = Bakery::new() else {
+        return;
+    };
+    let (baker, hash) = key(Curve::Ed25519);
+    bakery.wallet(WALLET, &[local("baker", &baker)]);
+    bakery.start("packages", &hash).await;
+    enroll(&bakery, &hash, "$WALLET");
+    bakery.paste("quorate connect 127.0.0.2 --yes");
+    assert_eq!(bakery.attest(1), "501 quorate");
+    bakery.paste("cp -a $WALLET /var/tezos/second");
+    assert_eq!(bakery.attest(1), "502 quorate");
+    let connect = "quorate connect --base-dir /var/tezos/second --yes";
+    let advice =
+        |said: &str, start: &str| Vec::from_iter(said.lines().filter(|it| it.trim().starts_with(start))).join("\n");
+    let said = bakery.try_paste(connect).unwrap_err();
+    has(&said, &["/var/tezos/second have the same request key"]);
+
+    // A copy whose baker runs has the newest level too, but reaches no signer yet.
+    bakery.paste("sed -i s/502/900/ /var/tezos/second/*marks; sed -i s/:6732/:6799/ /var/tezos/second/secret_keys");
+    let bakes =
+        "for level in $(seq 503 800); do echo $level >/chain/level; curl -s 127.0.0.1:9000; command sleep 1; done";
+    bakery.refuses(
+        &format!("curl -s 127.0.0.1:9000; {bakes} >/dev/null & trap \"kill $!\" EXIT; {connect}"),
+        "so one is a copy",
+    );
+
+    bakery.paste(&advice(&said, "runuser"));
+    has(
+        &bakery.try_paste(connect).unwrap_or_else(|said| said),
+        &["gen keys quorate-requests", "`--pre-emptive-forge-time 0`"],
+    );
+    // From here on, this machine is the second one.
+    bakery.paste("systemctl stop $BAKER; mv $WALLET /first; mv /var/tezos/second $WALLET");
+    let said = bakery.try_paste("quorate check").unwrap_err();
+    has(&said, &["is not authorized for", "Add `--record-state`", "If no other machine has its request key"]);
+    has(&bakery.paste(&format!("{} --yes", advice(&said, "quorate key edit"))), &["`BindsTo=`"]);
+    bakery.paste(&advice(&said, "systemctl start octez"));
+    assert!(bakery.attest(1).ends_with(" quorate"));
+    has(&bakery.paste("quorate cluster status"), &["of 2 bakers ask"]);
+    bakery.refuses(&format!("quorate key edit {hash} --authorized-key {}", baker.public_key()), "will be refused");
+    bakery.attest(60);
+    bakery.attest(1);
+    bakery.refuses("cp /first/*_key* $WALLET; quorate check", "The baker of this machine is 6");
+}
+
 /// The blocks for a shell run in the other tests.
 #[tokio::test]
 async fn octez_client_knows_each_command_in_our_texts() {

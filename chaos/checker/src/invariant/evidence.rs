@@ -203,6 +203,7 @@ fn nodes_of(event: &Event) -> Vec<u64> {
         | Event::Signed { node: 0, .. }
         | Event::Run { .. }
         | Event::Answered { .. }
+        | Event::Bakers { .. }
         | Event::Combined { .. }
         | Event::OperatorAsked { .. }
         | Event::Decided { .. }

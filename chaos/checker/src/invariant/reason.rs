@@ -1,12 +1,12 @@
 //! I14: a refusal is not a failure (P4). A 409 needs a reason: an earlier request for the same or a
 //! higher level and round, a command for the key, or its policy. An enrolled key is never unknown,
-//! because missing state must not count as empty (P5).
+//! because missing state must not count as empty (P5). With several bakers, a vote of the other kind is a reason too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Check;
 use crate::findings::Findings;
-use crate::history::{Action, Event, Key, OperatorReply};
+use crate::history::{Action, Event, Key, Kind, OperatorReply};
 use crate::message::LevelRound;
 use crate::parsed::{Message, MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
@@ -21,6 +21,8 @@ pub(super) struct Reasons<'c> {
     /// The first level of each key and chain that was released or applied. A signature may be lost
     /// with its node, but the watermark stays.
     began: BTreeMap<(&'c str, &'c str), i64>,
+    /// The keys whose bakers have separate request keys.
+    with_bakers: BTreeSet<&'c str>,
     /// The keys with a command.
     ordered: BTreeSet<&'c str>,
     /// The enrolled keys, and the line since which this is known.
@@ -48,6 +50,7 @@ impl<'c> Check<'c> for Reasons<'c> {
                     self.enrolled.entry(key).or_insert(parsed.line);
                 }
             }
+            Event::Bakers { key } => drop(self.with_bakers.insert(key)),
             Event::Asked { .. } => self.asked(parsed, history),
             Event::Applied { watermark, .. } => {
                 let (watermark_key, level_round) = WatermarkKey::of(watermark);
@@ -129,7 +132,16 @@ impl<'c> Reasons<'c> {
             highest.level_round > level_round || (highest.level_round == level_round && highest.contested)
         });
         let key = history.keys.iter().find(|key| key.key == watermark_key.key);
+        let highest = |kind| self.asked.get(&WatermarkKey { kind, ..watermark_key }).map(|it| it.level_round);
+        let may_be_locked = match watermark_key.kind {
+            Kind::Block => false,
+            Kind::Preattestation => {
+                level_round.round > 0 && highest(Kind::Attestation).is_some_and(|it| it.level >= level_round.level)
+            }
+            Kind::Attestation => highest(Kind::Preattestation) > Some(level_round),
+        };
         taken
+            || may_be_locked && self.with_bakers.contains(watermark_key.key)
             || self.ordered.contains(watermark_key.key)
             || key.is_none_or(|key| self.is_barred(key, watermark_key, level_round))
     }

@@ -26,4 +26,5 @@ mod requests;
 mod shuffled;
 mod signatures;
 mod terms;
+mod two_bakers;
 mod world;

@@ -21,6 +21,8 @@ pub(crate) struct World {
     requests: u64,
     commands: u64,
     index: u64,
+    /// The sender of the next requests.
+    pub(crate) client: u64,
     pub(crate) term: u64,
     pub(crate) leader: u64,
     watermarks: BTreeMap<u64, BTreeMap<(String, Kind), HighWatermark>>,
@@ -47,6 +49,7 @@ impl World {
             requests: 0,
             commands: 0,
             index: 10,
+            client: 1,
             term: 0,
             leader: 1,
             watermarks: BTreeMap::new(),
@@ -111,7 +114,7 @@ impl World {
     pub(crate) fn ask_for(&mut self, key: String, bytes: String) -> u64 {
         self.requests += 1;
         let request = self.requests;
-        self.say(Event::Asked { request, client: 1, node: 1, key, bytes });
+        self.say(Event::Asked { request, client: self.client, node: 1, key, bytes });
         request
     }
 

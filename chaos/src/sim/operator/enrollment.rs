@@ -6,7 +6,7 @@ use rules::state::{Chains, KeyRole, Policy};
 use tezos::{ChainId, Kind, Level, Round};
 
 use crate::convert;
-use crate::sim::keys::pair;
+use crate::sim::keys::{pair, request_key};
 use crate::sim::plan::{KeyPlan, MAINNET, OTHER_CHAIN};
 use crate::sim::shares;
 
@@ -75,7 +75,7 @@ pub(in crate::sim) fn enrollment(
             chains,
             authorized_keys: match plan.is_shared {
                 true => shares::bakers(),
-                false => Vec::new(),
+                false => (1..=plan.locking_bakers).filter_map(request_key).map(|it| it.public().clone()).collect(),
             },
         },
         imports: imports.into_iter().collect(),

@@ -38,7 +38,7 @@ pub(super) async fn look_at(findings: &mut Findings, machine: &Machine, typed: &
     let next = "If you have no cluster yet, run `quorate setup` on its first machine. Otherwise start your load balancer,\n\
                 or get one with the address of a node";
     if answers(findings, base, (next, "quorate connect ADDRESS")).await {
-        wallets::look(findings, machine, base, given).await;
+        wallets::look(findings, machine, base, given, &[]).await;
     }
     Ok(())
 }
@@ -59,7 +59,7 @@ pub(in crate::commands) async fn look(
             .await
             .is_ok_and(|it| it.body.contains(UNKNOWN_KEY_MARK))
         {
-            wallets::look(findings, machine, &balancer.url(), None).await;
+            wallets::look(findings, machine, &balancer.url(), None, &[]).await;
         }
         return;
     }
@@ -84,7 +84,7 @@ pub(in crate::commands) async fn look(
         findings.add("", [problem.run(next, "quorate connect ADDRESS")]);
     }
     if is_up {
-        wallets::look(findings, machine, &url, None).await;
+        wallets::look(findings, machine, &url, None, roster.map_or(&[], |it| &it.keys)).await;
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use node::facts::RosterKey;
 use status::words::and;
 use status::{Cost, Problem};
 use tezos::PublicKeyHash;
-use tezos::printed::shell;
 
 use super::findings::{Findings, found};
 use crate::local::balancer::get;
@@ -13,8 +13,14 @@ use crate::local::machine::Machine;
 use crate::local::octez::{Line, Program, owner};
 use crate::local::wallets::{Alias, Signs, Wallet};
 
-/// `base` is the address of the load balancer, and `given` a key that the baker asks for.
-pub(super) async fn look(findings: &mut Findings, machine: &Machine, base: &str, given: Option<PublicKeyHash>) {
+/// `base` is the address of the load balancer, and `given` a key that the baker asks for. `keys` are those of the cluster, if known.
+pub(super) async fn look(
+    findings: &mut Findings,
+    machine: &Machine,
+    base: &str,
+    given: Option<PublicKeyHash>,
+    keys: &[RosterKey],
+) {
     let mut programs = Program::all();
     let (mut wallets, mut unread) = (Vec::new(), Vec::new());
     for wallet in clients(&programs) {
@@ -74,11 +80,10 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, base: &str,
     if wallets.iter().any(|(wallet, _)| bakers(&programs, wallet).next().is_some()) {
         wallets.retain(|(wallet, _)| bakers(&programs, wallet).next().is_some());
     }
-    request_keys(findings, base, &wallets).await;
-    for (wallet, _) in &wallets {
-        if let Some(baker) = bakers(&programs, wallet).max_by_key(|it| (it.pid, it.is_enabled)) {
-            findings.add("your baker runs", off(baker));
-        }
+    for (wallet, aliases) in &wallets {
+        let keys = Vec::from_iter(keys.iter().filter(|key| aliases.iter().any(|it| it.key == key.key && is_ours(it))));
+        let baker = bakers(&programs, wallet).max_by_key(|it| (it.pid, it.is_enabled));
+        super::requests::look(findings, base, (wallet, aliases), baker, &keys).await;
     }
 }
 
@@ -130,30 +135,4 @@ pub(in crate::commands) fn old_signers<'a>(
         let problem = found(cost, format!("The signer {} {state}, and {what}", signer.name()));
         Some((signer, problem.run(next, signer.stop().text())))
     })
-}
-
-fn off(baker: &Program) -> Option<Problem> {
-    let unit = baker.unit.as_ref().filter(|_| baker.pid.is_none())?;
-    let problem = found(Cost::Now, format!("Your baker {} is off", unit.name));
-    Some(problem.run("If no other baker uses its keys, run", unit.systemctl("start").text()))
-}
-
-/// Checks that the wallets which use the cluster can sign their requests, if it demands that.
-async fn request_keys(findings: &mut Findings, base: &str, wallets: &[(Wallet, Vec<Alias>)]) {
-    let listed = get(&format!("{base}/authorized_keys"), None).await;
-    let Some(listed) = listed.ok().filter(|got| got.status == 200 && got.body.contains("tz") && !wallets.is_empty())
-    else {
-        return;
-    };
-    let signs = |alias: &Alias| alias.signs != Signs::Never && listed.body.contains(&alias.key.to_string());
-    let problems = wallets.iter().filter(|(_, aliases)| !aliases.iter().any(signs)).map(|(wallet, _)| {
-        let what = format!("{} gets no signatures: it has none of the keys that may ask for them", wallet.0.display());
-        let next = format!(
-            "To create one, run `quorate connect --request-key --base-dir {}`.\n\
-             Then run on a node for each key, and repeat the option for each request key that must stay",
-            shell(&wallet.0)
-        );
-        found(Cost::Now, what).run(next, "quorate key edit KEY --authorized-key PUBLIC_KEY")
-    });
-    findings.add("no wallet here lacks a key to sign its requests", problems);
 }

@@ -1,118 +1,20 @@
 //! Decides which commands point the wallets of this machine to the load balancer.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use nix::unistd::Uid;
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use raft_store::disk;
 use rules::state::KeyRole;
-use status::words::and;
+use status::words::{TWO_BAKERS, and};
 use status::{Cost, Problem};
-use tezos::{ChainId, PublicKeyHash};
+use tezos::PublicKeyHash;
 
+use super::client::Client;
 use crate::commands::check::findings::{Findings, found};
-use crate::commands::check::wallets::{clients, old_signers};
-use crate::local::balancer::get;
-use crate::local::octez::{Line, Program, Unit, account, is_held_by, owner};
+use crate::commands::check::wallets::old_signers;
+use crate::local::octez::{Line, Program, account};
 use crate::local::output::note;
-use crate::local::wallets::{Alias, COPY, Signs, Wallet};
-
-/// A wallet, and how octez-client is run for it.
-pub(super) struct Client<'a> {
-    pub(super) wallet: Wallet,
-    pub(super) aliases: Vec<Alias>,
-    pub(super) endpoint: String,
-    user: Uid,
-    program: String,
-    bakers: Vec<&'a Program>,
-}
-
-impl<'a> Client<'a> {
-    /// Returns the given wallet, or all that can be read. The checks name the others.
-    pub(super) fn all(programs: &'a [Program], given: Option<&Path>) -> Result<Vec<Self>, ExitError> {
-        let Some(given) = given else {
-            return Ok(clients(programs).filter_map(|wallet| Self::of(programs, wallet)).collect());
-        };
-        let client =
-            given.canonicalize().ok().filter(|dir| dir.is_dir()).and_then(|dir| Self::of(programs, Wallet(dir)));
-        let wrong =
-            || ExitError::new(Exit::Config, format!("{} is no wallet of octez that can be read", given.display()));
-        client.map(|it| vec![it]).ok_or_else(wrong)
-    }
-
-    fn of(programs: &'a [Program], wallet: Wallet) -> Option<Self> {
-        let is_same = |dir: &Path| dir == wallet.0 || dir.canonicalize().is_ok_and(|dir| dir == wallet.0);
-        let mut bakers =
-            Vec::from_iter(programs.iter().filter(|it| it.is_baker && it.wallet.as_deref().is_some_and(is_same)));
-        bakers.sort_by_key(|it| (it.pid.is_none(), !it.is_enabled));
-        let user = owner(&wallet.0).or_else(|| bakers.first().map(|it| it.user))?;
-        if !is_held_by(user, &wallet.0) {
-            note(&format!(
-                "{} is left as it is: a directory or link on the way belongs to another user.",
-                wallet.0.display()
-            ));
-            return None;
-        }
-        bakers.retain(|it| it.user == user || it.user.is_root() || it.unit.as_ref().is_some_and(Unit::is_of_system));
-        // The program is that of a baker of the same user, so nobody can make another user run it.
-        let own = bakers.iter().copied().chain(programs.iter().filter(|it| it.is_baker)).filter(|it| it.user == user);
-        let program = own.clone().find_map(Program::client).unwrap_or_else(|| "octez-client".to_owned());
-        let endpoint = bakers.first().and_then(|it| it.option(["--endpoint", "-E"])).or_else(|| wallet.endpoint());
-        let endpoint = endpoint.unwrap_or_else(|| "http://127.0.0.1:8732".to_owned());
-        Some(Self { aliases: wallet.aliases()?, wallet, endpoint, user, program, bakers })
-    }
-
-    /// Returns the wallet of the one baker here, or the only wallet.
-    pub(super) fn only_baker(all: &[Self]) -> Result<&Self, ExitError> {
-        let baking = Vec::from_iter(all.iter().filter(|it| !it.bakers.is_empty()));
-        let what = match [baking, Vec::from_iter(all)].into_iter().find(|it| !it.is_empty()).as_deref() {
-            Some([one]) => return Ok(one),
-            Some(several) => {
-                format!("this machine has the wallets {}", and(several.iter().map(|it| it.wallet.0.display())))
-            }
-            None => "no baker and no wallet of octez was found here".to_owned(),
-        };
-        Err(ExitError::new(Exit::Config, format!("{what}.\nName that of your baker: add --base-dir DIR")))
-    }
-
-    pub(super) fn line<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> Line {
-        let (dir, words) = (self.wallet.0.to_string_lossy(), Vec::from_iter(words));
-        Line::of(self.user, [&[&*self.program, "--base-dir", &dir, "--endpoint", &self.endpoint], &*words].concat())
-    }
-
-    /// Returns the command that shows whether octez-client works. It refuses a missing directory.
-    pub(super) fn prepare(&self) -> Line {
-        match self.wallet.0.exists() {
-            true => self.line(["list", "known", "addresses"]),
-            false => Line::of(self.user, ["mkdir", "-m", "700", &self.wallet.0.to_string_lossy()]),
-        }
-    }
-
-    /// Returns the keys that it asks for at this address.
-    pub(super) fn asks(&self, url: &str) -> impl Iterator<Item = PublicKeyHash> {
-        self.aliases.iter().filter(move |it| it.signs == Signs::At(format!("{url}/{}", it.key))).map(|it| it.key)
-    }
-
-    /// Returns whether its octez-node is on a chain for which the cluster has none of its keys.
-    pub(super) async fn has_other_chain(&self, roster: &Roster) -> bool {
-        let got = get(&format!("{}/chains/main/chain_id", self.endpoint.trim_end_matches('/')), None).await;
-        let chain = got.ok().and_then(|got| serde_json::from_str::<ChainId>(&got.body).ok());
-        let is_other =
-            |key: &RosterKey| chain.zip(key.chains.as_ref()).is_some_and(|(chain, all)| !all.contains(&chain));
-        !roster.keys.is_empty() && roster.keys.iter().all(is_other)
-    }
-
-    fn signs(&self, key: PublicKeyHash) -> bool {
-        self.aliases.iter().any(|it| it.key == key && it.signs != Signs::Never)
-    }
-
-    /// Returns the name for a key that it cannot sign with yet.
-    fn name_for(&self, key: PublicKeyHash) -> String {
-        self.aliases.iter().find(|it| it.key == key).map_or_else(|| format!("quorate-{key}"), |it| it.name.clone())
-    }
-}
+use crate::local::wallets::{Alias, REQUESTS, Signs, Wallet};
 
 /// What `connect` does after the yes.
 #[derive(Default)]
@@ -131,7 +33,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// `named` are the keys that the baker must get in any case.
-    pub(super) fn new(
+    pub(super) async fn new(
         programs: &[Program],
         clients: &[Client<'_>],
         (roster, url): (&Roster, &str),
@@ -143,12 +45,11 @@ impl Plan {
             plan.problems.push(found(Cost::Now, "No wallet of octez for this cluster was found here").next(next));
             return Ok(plan);
         }
-        let bakes = |client: &&Client<'_>| !client.bakers.is_empty() || clients.iter().all(|it| it.bakers.is_empty());
-        let users = |key| clients.iter().filter(bakes).filter(|client| client.signs(key)).count();
+        let users = |key| clients.iter().filter(|it| it.bakes_among(clients) && it.signs(key)).count();
         let is_new = !keys.is_empty() && keys.iter().all(|key| users(*key) == 0);
-        // With several bakers in the cluster, or with one on another machine, only a person knows whose keys these are.
-        let mut main = roster.keys.iter().filter(|it| it.role != KeyRole::Companion);
-        let is_clear = main.clone().count() == 1 && main.all(|it| users(it.key) > 0 || !it.is_baking());
+        // Without signed requests, nothing would keep a second baker out.
+        let is_clear =
+            roster.only_key().is_some_and(|it| users(it.key) > 0 || !it.is_baking() || !it.authorized_keys.is_empty());
         let missing =
             Vec::from_iter(keys.iter().copied().filter(|key| users(*key) == 0 && (is_clear || named.contains(key))));
         let baker = match Client::only_baker(clients) {
@@ -157,7 +58,7 @@ impl Plan {
         };
         if is_new && missing.is_empty() {
             let what = format!(
-                "no baker here signs with {}.\nRun only one baker for a key. For each key of this one, add: --key KEY",
+                "no baker here signs with {}.\nIf another baker has them, read two-bakers.md first. For each key of this one, add: --key KEY",
                 and(&keys)
             );
             return Err(ExitError::new(Exit::Config, what));
@@ -176,6 +77,11 @@ impl Plan {
                 roster.keys.iter().filter(|it| client.signs(it.key) || is_baker && missing.contains(&it.key)),
             );
             plan.add(client, &wanted, url, wanted.iter().all(|it| users(it.key) < 2))?;
+            if is_baker && !wanted.is_empty() && !wanted.iter().any(|it| it.shared || client.may_ask(it)) {
+                plan.lines.extend(client.create_request_key().await);
+            }
+            let has_other = |key: &&RosterKey| !key.shared && key.bakers.keys().any(|it| !client.signs(*it));
+            plan.notes.extend((is_baker && wanted.iter().any(has_other)).then(|| format!("\n{TWO_BAKERS}")));
         }
         Ok(plan)
     }
@@ -190,17 +96,13 @@ impl Plan {
             imports.push((client.name_for(key.key), key.key));
         }
         let names = Vec::from_iter(signing.map(|it| (it.name.clone(), it.key)).chain(imports.clone()));
-        let may_ask = |key: &&&RosterKey| {
-            key.authorized_keys.is_empty() || key.authorized_keys.iter().any(|it| client.signs(*it))
-        };
-        let tested = keys.iter().filter(may_ask).find(|key| key.signs_text);
+        let tested = keys.iter().find(|key| key.signs_text && client.may_ask(key));
         let name =
             tested.and_then(|key| names.iter().find(|(_, it)| *it == key.key)).filter(|_| !client.bakers.is_empty());
         self.tests.extend(name.map(|(name, _)| client.line(["sign", "message", "quorate", "for", name])));
         self.problems.extend(client.bakers.first().and_then(|baker| unnamed(baker, client, keys, &names)));
         // A baker that is off may be a spare, or have a key that bakes elsewhere.
-        let is_request_key =
-            |it: &Alias| it.name == super::REQUESTS || keys.iter().any(|key| key.authorized_keys.contains(&it.key));
+        let is_request_key = |it: &Alias| it.name == REQUESTS || keys.iter().any(|key| key.authorizes(it.key));
         let mut others = client.aliases.iter().filter(|it| it.signs != Signs::Never && !is_request_key(it));
         let is_safe =
             others.all(|it| keys.iter().any(|key| key.key == it.key)) && !keys.iter().any(|key| key.is_baking());
@@ -227,16 +129,16 @@ impl Plan {
             );
             return Err(ExitError::failed(what));
         }
-        let units = |verb| BTreeSet::from_iter(running.iter().filter_map(|it| Some(it.unit.as_ref()?.systemctl(verb))));
         self.lines.insert(0, client.prepare());
         // A baker keeps its keys in memory. If this is interrupted, it must be off, and not sign in the old way.
-        self.lines.extend(units("stop").into_iter().filter(|_| !replaced.is_empty()));
+        self.lines.extend(client.stops().into_iter().filter(|_| !replaced.is_empty()));
         self.copy(client, replaced.iter().any(|it| it.signs == Signs::Itself));
         for (name, key) in &imports {
             self.lines.push(client.line(["import", "secret", "key", name, &format!("{url}/{key}"), "--force"]));
             self.imported.push((client.wallet.clone(), name.clone(), *key));
         }
-        self.starts.extend(units("restart"));
+        self.starts
+            .extend(BTreeSet::from_iter(running.iter().filter_map(|it| Some(it.unit.as_ref()?.systemctl("restart")))));
         Ok(())
     }
 
@@ -255,12 +157,8 @@ impl Plan {
     }
 
     fn copy(&mut self, client: &Client<'_>, has_secret: bool) {
-        let files = ["secret_keys", "public_keys", "public_key_hashs"].map(|name| client.wallet.0.join(name));
-        let files = Vec::from_iter(files.iter().filter(|file| file.exists()).map(|file| file.to_string_lossy()));
-        let copy = disk::free_path(&client.wallet.0.join(COPY)).display().to_string();
-        if !files.is_empty() {
-            let words = ["install", "-D", "-m", "600", "-t", &copy].into_iter().chain(files.iter().map(|it| &**it));
-            self.lines.push(Line::of(client.user, words));
+        if let Some((line, copy)) = client.copy() {
+            self.lines.push(line);
             let secrets = client.aliases.iter().any(|it| it.signs == Signs::Itself);
             let with = match (has_secret, secrets) {
                 (true, _) => "It holds the secret key of your baker.",

@@ -128,8 +128,11 @@ mod tests {
     const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
 
     fn roster(attested: &[u32]) -> Roster {
-        let key = json!({ "key": KEY, "role": "baker", "authorized_keys": [], "signs_text": true, "attested": attested, "attested_s": 0 });
-        serde_json::from_value(json!({ "nodes": [], "https": false, "deadline_ms": 2000, "keys": [key] })).unwrap()
+        let key = json!({ "key": KEY, "role": "baker", "authorized_keys": [], "bakers": {}, "shared": false, "signs_text": true, "attested": attested, "attested_s": 0 });
+        serde_json::from_value(
+            json!({ "nodes": [], "https": false, "deadline_ms": 2000, "log_format": 3, "keys": [key] }),
+        )
+        .unwrap()
     }
 
     /// Returns the second at which a drill ends and its result. `before` are the last levels, the newest first.

@@ -1,5 +1,6 @@
 //! `quorate key edit`, `disable` and `enable`, and `quorate watermarks raise`.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -7,11 +8,13 @@ use crate::commands::args::key_hash;
 use node::admin::{KeyPolicyReport, KeyReports};
 use node::cluster::{OutstandingGrants, OutstandingReason};
 use node::exit::{Exit, ExitError};
+use node::facts::RosterKey;
 use node::octez_node::OctezNode;
 use raft_store::replica::Committed;
-use rules::command::{Edit as KeyEdit, OperatorCommand};
+use rules::command::{BAKERS_FORMAT, Edit as KeyEdit, OperatorCommand};
 use rules::state::Chains;
 use serde::Serialize;
+use status::words::TWO_BAKERS;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::super::args::PolicyArgs;
@@ -208,10 +211,21 @@ impl KeyArgs {
             let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
             let mut warnings = warnings::of(&reports, [&command]);
             // A node of version 0.6.0 does not say.
-            let roster =
-                node.roster().await.ok().filter(|_| matches!(command, OperatorCommand::Disable { .. }) && !self.yes);
-            let is_baking = roster.is_some_and(|it| it.keys.iter().any(|it| it.key == self.key && it.is_baking()));
-            warnings.extend(is_baking.then(|| format!("{} has attested in the last minute", self.key)));
+            let roster = node.roster().await.ok();
+            let baking = roster.iter().flat_map(|it| &it.keys).find(|it| it.key == self.key && it.is_baking());
+            if matches!(command, OperatorCommand::Disable { .. }) && !self.yes && baking.is_some() {
+                warnings.push(format!("{} has attested in the last minute", self.key));
+            }
+            if let OperatorCommand::Edit { edit, .. } = &command {
+                let clients = edit.clone().applied_to(enrolled.policy.clone()).clients();
+                warnings.extend(baking.and_then(|key| locked_out(key, &clients)));
+                if clients.len() > enrolled.policy.clients().len().max(1) && !reports.is_shared(self.key) {
+                    output::note(&match roster.is_some_and(|it| it.log_format >= BAKERS_FORMAT) {
+                        true => format!("If the new authorized key is for a second baker:\n{TWO_BAKERS}"),
+                        false => "WARNING: start no second baker until all nodes run this version".to_owned(),
+                    });
+                }
+            }
             output::confirm_despite(&warnings, question, self.yes)?;
             // Earlier grants must not be signed after these commands.
             let waits = matches!(command, OperatorCommand::Disable { .. } | OperatorCommand::RaiseWatermark { .. });
@@ -230,6 +244,13 @@ impl KeyArgs {
             Ok(())
         })
     }
+}
+
+/// Names a baker that bakes now, and is not among the new authorized keys.
+fn locked_out(key: &RosterKey, clients: &BTreeSet<PublicKeyHash>) -> Option<String> {
+    let (baker, _) = key.bakers.iter().find(|(baker, level)| key.is_current(**level) && !clients.contains(baker))?;
+    (!clients.is_empty())
+        .then(|| format!("{} has attested in the last minute, and the request key {baker} will be refused", key.key))
 }
 
 /// The result of a command, as JSON.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use rules::state::{Chains, EnrolledKey};
+use status::words::authorizing;
 use tezos::{Ballot, ChainId, Kind, OperationName, PublicKeyHash};
 
 /// Writes commands for one key.
@@ -56,6 +57,11 @@ impl EditCommand<'_> {
         self.with(&format!("{allowed}--authorized-key PUBLIC_KEY"))
     }
 
+    pub(super) fn without_baker(&self, baker: PublicKeyHash) -> String {
+        let allowed = self.enrolled.into_iter().flat_map(|enrolled| &enrolled.policy.authorized_keys);
+        self.with(&authorizing(allowed.filter(|key| key.hash() != baker)))
+    }
+
     pub(super) fn with(&self, options: &str) -> String {
         // Without the policy, a list would lack what is allowed already.
         let options = self.enrolled.map_or("--help", |_| options);
@@ -102,6 +108,7 @@ mod tests {
             enabled: true,
             generation: 1,
             watermarks: BTreeMap::new(),
+            bakers: BTreeMap::new(),
         }
     }
 

@@ -50,6 +50,7 @@ impl Refused {
             Refusal::BelowWatermark { .. } => (StatusCode::CONFLICT, Reason::BelowWatermark),
             Refusal::Overtaken { .. } => (StatusCode::CONFLICT, Reason::Overtaken),
             Refusal::Conflict { .. } => (StatusCode::CONFLICT, Reason::Conflict),
+            Refusal::OtherBaker { .. } | Refusal::WaitsForBaker { .. } => (StatusCode::CONFLICT, Reason::OtherBaker),
             Refusal::Closed { .. } => (StatusCode::CONFLICT, Reason::Closed),
             Refusal::TooFarAhead { .. } => (StatusCode::CONFLICT, Reason::TooFarAhead),
             Refusal::AboveHead { .. } => (StatusCode::CONFLICT, Reason::AboveHead),
@@ -199,6 +200,18 @@ impl Refused {
                     true => format!(". This request came from {}", known.client),
                     false => String::new(),
                 }
+            ),
+            Refusal::OtherBaker { level_round: LevelRound { level, round }, is_same_round } => format!(
+                "{kind} level {level} and round {round} of key {key} {}",
+                match is_same_round {
+                    true => "went to your other baker; nothing to do",
+                    false => "is too late: your other baker is further; if this repeats, check this baker's octez-node",
+                }
+            ),
+            Refusal::WaitsForBaker { level_round: LevelRound { level, round }, baker } => format!(
+                "{kind} level {level} and round {round} of key {key} waits for baker {baker}, which may be locked, \
+                 and gets it if it asks too. Only if that one cannot be started and the chain stands still, remove it with {}",
+                edit.without_baker(*baker)
             ),
             Refusal::Closed { level_round } => format!(
                 "{} for key {key} on {chain}: this level and round are closed, another signer \

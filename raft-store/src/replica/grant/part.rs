@@ -58,12 +58,12 @@ impl Replica {
         let signed = authentication_message(&key.hash(), bytes);
         let text = authentication.unwrap_or_default();
         let is_of_baker = match mutant::active(Mutant::BakersFromState) {
-            false => policy::is_signed_by(bakers, &signed, text),
+            false => policy::signer_of(bakers, &signed, text).is_some(),
             true => self
                 .state()
                 .keys
                 .get(&key.hash())
-                .is_some_and(|key| policy::is_signed_by(&key.policy.authorized_keys, &signed, text)),
+                .is_some_and(|key| policy::signer_of(&key.policy.authorized_keys, &signed, text).is_some()),
         };
         if !is_of_baker && !mutant::active(Mutant::BakerNotChecked) {
             return Err(match authentication {

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(crate) const LIMIT: Duration = Duration::from_secs(600);
 
 /// The options of `quorate-chaos sim`, for one test each.
-pub(crate) const SCHEDULES: [&str; 9] = [
+pub(crate) const SCHEDULES: [&str; 10] = [
     "--seed 1 --count 40",
     "--seed 41 --count 40",
     "--seed 81 --count 40",
@@ -16,6 +16,7 @@ pub(crate) const SCHEDULES: [&str; 9] = [
     "--seed 161 --count 40",
     "--theme shares --count 20",
     "--theme devices --count 8",
+    "--theme bakers --count 20",
     "--theme traitor --count 60",
     "--theme rivals --seed 19 --count 14",
 ];

@@ -1,0 +1,51 @@
+//! I25, and the reasons of I14 for several bakers. The mutants of the simulator break I26.
+
+use checker::history::{Event, Kind};
+use checker::{CheckResult, Invariant};
+
+use crate::baker::Message;
+use crate::world::{World, accepted, rejected};
+
+fn preattestation(round: i32, choice: u8) -> Message {
+    let mut message = Message::attestation_at(5, round, choice);
+    (message.kind, message.bytes[0], message.bytes[37]) = (Kind::Preattestation, 0x12, 20);
+    message
+}
+
+/// Each step has a client, its request, and whether that is signed.
+fn run(steps: &[(u64, &Message, bool)]) -> CheckResult {
+    let mut world = World::new();
+    world.say(Event::Bakers { key: world.baker.address.clone() });
+    for &(client, message, is_signed) in steps {
+        world.client = client;
+        let request = world.ask(message);
+        match is_signed {
+            true => world.serve(request, message),
+            false => drop(world.answered(request, 409, None)),
+        }
+    }
+    world.end()
+}
+
+#[test]
+fn a_later_round_needs_the_consent_of_a_locked_baker() {
+    let (attestation, later, other) = (&Message::attestation(5, 1), &preattestation(1, 2), &preattestation(1, 3));
+    accepted(&run(&[(1, attestation, true), (1, later, false), (2, later, true)]));
+    accepted(&run(&[(2, later, true), (1, attestation, false)]));
+    for steps in [
+        &[(1, attestation, true), (2, later, true)][..],
+        &[(2, later, true), (1, attestation, true)],
+        &[(1, attestation, true), (1, other, false), (2, later, true)],
+        &[(1, attestation, true), (2, later, true), (1, later, false)],
+    ] {
+        rejected(&run(steps), Invariant::I25, "without the consent of baker 1");
+    }
+}
+
+#[test]
+fn the_first_proposal_of_a_level_waits_for_nobody() {
+    for (level, round) in [(5, 0), (4, 1)] {
+        let result = run(&[(1, &Message::attestation(level, 1), true), (2, &preattestation(round, 1), false)]);
+        rejected(&result, Invariant::I14, "without an equal or higher request");
+    }
+}

@@ -1,0 +1,112 @@
+//! Bakers that keep Tenderbake's lock as octez does. They use one key, and each has a separate request key.
+//!
+//! A baker asks for both votes when it sees a proposal that its lock allows. It locks when it sees the prequorum, whatever
+//! the signer has answered. It may miss either, a proposer may show it another payload, and its requests may come late or never.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use checker::history::Event;
+use cli::dev::message::consensus;
+use tezos::{Kind, LevelRound, PublicKeyHash};
+use tokio::time::sleep;
+
+use super::baker::is_decision;
+use super::dice::{Dice, RngStream};
+use super::plan::{KeyPlan, MAINNET, level_round};
+use super::recorder::key_text;
+use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::world::World;
+
+/// The rest of the network, and the bakers in it.
+struct Chain {
+    world: Arc<World>,
+    key: PublicKeyHash,
+    dice: Dice,
+    /// How many of a thousand requests for a preattestation never arrive.
+    lost: u64,
+    /// The baker whose octez-node is slow at this level, or 0.
+    slow: u64,
+    /// The last round of this level with a prequorum for each payload.
+    prequorums: BTreeMap<u64, LevelRound>,
+    /// The round and the payload on which each baker is locked.
+    locks: BTreeMap<u64, (LevelRound, u64)>,
+}
+
+/// Plays rounds until the time of faults is over.
+pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
+    world.history.write(Event::Bakers { key: key_text(key) });
+    let mut dice = Dice::new(world.plan.seed, RngStream::Baker, 0);
+    let lost = if dice.chance(500) { 400 } else { 0 };
+    let mut chain = Chain { world, key, dice, lost, slow: 0, prequorums: BTreeMap::new(), locks: BTreeMap::new() };
+    let (mut level, mut round) = (plan.start_level, 0);
+    while let Some(at) = level_round(level, round).filter(|_| !chain.world.is_healing()) {
+        chain.play(at, plan.locking_bakers);
+        sleep(chain.world.plan.level).await;
+        round = round.saturating_add(1);
+        if chain.dice.chance(450) {
+            (level, round) = (level.saturating_add(1), 0);
+            (chain.prequorums, chain.locks) = Default::default();
+            chain.slow = if chain.dice.chance(400) { chain.dice.between(1, 2) } else { 0 };
+        }
+    }
+}
+
+impl Chain {
+    fn play(&mut self, at: LevelRound, bakers: u64) {
+        let (proposed, has_prequorum, is_our_turn) =
+            (self.dice.between(0, 1), self.dice.chance(500), self.dice.chance(200));
+        for baker in 1..=bakers {
+            if self.dice.chance(200) {
+                continue;
+            }
+            if is_our_turn {
+                // Each has other operations, and after a restart it builds a new block.
+                let blocks = [(Kind::Block, baker), (Kind::Block, !baker)];
+                let count = if self.dice.chance(300) { 2 } else { 1 };
+                self.ask(baker, at, blocks.into_iter().take(count));
+            }
+            let payload = proposed ^ u64::from(self.dice.chance(200));
+            let lock = self.locks.get(&baker);
+            let may_vote = lock.is_none_or(|(since, on)| *on == payload || self.prequorums.get(&payload) > Some(since));
+            let locks = has_prequorum && payload == proposed && self.dice.chance(700);
+            if locks {
+                self.locks.insert(baker, (at, payload));
+            }
+            if !may_vote {
+                self.world.coverage.count("baker: kept its lock");
+            }
+            let arrives = may_vote && !self.dice.chance(self.lost);
+            let votes = [arrives.then_some(Kind::Preattestation), (may_vote || locks).then_some(Kind::Attestation)];
+            self.ask(baker, at, votes.into_iter().flatten().map(|kind| (kind, payload)));
+        }
+        if has_prequorum {
+            self.prequorums.insert(proposed, at);
+        }
+    }
+
+    /// Sends one request after the other, in the background. After a failure, it tries another node.
+    fn ask(&mut self, client: u64, at: LevelRound, messages: impl Iterator<Item = (Kind, u64)>) {
+        let (world, key) = (Arc::clone(&self.world), self.key);
+        let messages =
+            Vec::from_iter(messages.map(|(kind, content)| consensus(key.curve(), kind, MAINNET, at, content)));
+        let mut dice = Dice::new(self.dice.between(0, u64::MAX), RngStream::Baker, client);
+        let lag = dice.millis(300, 600).saturating_mul((self.slow == client).into());
+        tokio::spawn(async move {
+            sleep(lag).await;
+            for request in messages.into_iter().map(|bytes| SigningRequest { client, key, bytes }) {
+                for _attempt in 0..2 {
+                    let longest_ms = if dice.chance(100) { 900 } else { 40 };
+                    sleep(dice.millis(0, longest_ms)).await;
+                    if world.is_healing() || world.are_bakers_paused() {
+                        return;
+                    }
+                    let timing = RequestTiming { one_way: dice.micros(100, 2_000), client_timeout: SERVER_TIMEOUT };
+                    if is_decision(&send(&world, world.draw_machine(&mut dice), &request, timing).await) {
+                        break;
+                    }
+                }
+            }
+        });
+    }
+}

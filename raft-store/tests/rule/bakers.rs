@@ -1,0 +1,173 @@
+//! Several bakers on one key.
+
+use proptest::prelude::*;
+use rules::command::{Action, Advance, ApplyOutcome, Edit, OperatorCommand, Record, Refusal};
+use tezos::{Kind, PublicKey};
+
+use crate::agreed::{install, rows, snapshot, with};
+use crate::requests::{Agreed, block, enrollment, hash, level_round, message, signature};
+
+/// Returns a request key: one of `bootstrap2` to `bootstrap4` of every Tezos sandbox.
+pub(crate) fn baker(name: char) -> PublicKey {
+    let text = match name {
+        'A' => "edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9",
+        'B' => "edpkuTXkJDGcFd5nh6VvMz8phXxU3Bi7h6hqgywNFi1vZTfQNnS1RV",
+        _ => "edpkuFrRoDSEbJYgxRtLx2ps82UdaYc1WwfS9sE11yhauZt5DgCHbU",
+    };
+    text.parse().unwrap()
+}
+
+fn authorize(names: &str) -> Edit {
+    Edit { authorized_keys: Some(names.chars().map(baker).collect()), ..Edit::default() }
+}
+
+fn cluster(names: &str) -> Agreed {
+    let mut agreed = Agreed::with(enrollment());
+    agreed.command(OperatorCommand::Format { format: 3 });
+    agreed.edit(authorize(names));
+    agreed
+}
+
+/// Reads `A pre 1.0 X`: a baker, or `-` for none, a kind, a level and round, and a payload.
+fn request(text: &str) -> Action {
+    let [name, kind, level, round, payload] = Vec::from_iter(text.split([' ', '.']))[..] else { panic!("{text}") };
+    let kind = *Kind::ALL.iter().find(|it| it.name().starts_with(kind)).unwrap();
+    let at = level_round(level.parse().unwrap(), round.parse().unwrap());
+    let advance = Advance { kind, ..block(at, message(payload.as_bytes()[0])) };
+    match name.parse().unwrap() {
+        '-' => Action::Advance(advance),
+        name => Action::AdvanceFor { baker: baker(name).hash(), advance },
+    }
+}
+
+/// Plays steps for a key with the bakers A and B, with and without recorded signatures. A refusal follows a colon.
+fn play(table: &[(&str, &str)]) {
+    for ((name, steps), records) in table.iter().flat_map(|row| [(row, false), (row, true)]) {
+        let mut agreed = cluster("AB");
+        for step in steps.split(", ") {
+            let (text, expected) = step.split_once(": ").unwrap_or((step, ""));
+            let outcome = match text.split_once(' ').unwrap() {
+                ("authorize", names) => agreed.edit(authorize(names)),
+                ("disable", _) => agreed.disable(),
+                ("close", level) => agreed.raise(Some(Kind::Preattestation), level.parse().unwrap()),
+                _ => agreed.action(request(text)),
+            };
+            if records && matches!(outcome, ApplyOutcome::Granted { .. }) {
+                let advance = request(text).advance().unwrap().clone();
+                agreed.action(Action::Record(Record { advance, signature: signature(1) }));
+            }
+            let found = match outcome {
+                ApplyOutcome::Refused(Refusal::WaitsForBaker { baker: other, .. }) => {
+                    format!("waits for {}", "ABC".chars().find(|name| baker(*name).hash() == other).unwrap())
+                }
+                ApplyOutcome::Refused(Refusal::OtherBaker { is_same_round: true, .. }) => "taken".to_owned(),
+                ApplyOutcome::Refused(Refusal::OtherBaker { .. }) => "late".to_owned(),
+                ApplyOutcome::Refused(other) => format!("{other:?}").split(' ').next().unwrap().to_owned(),
+                _ => String::new(),
+            };
+            assert_eq!(found, expected, "{name}: {step}");
+        }
+    }
+}
+
+/// A model of octez has found these ways to a broken lock or a fork, each under a wrong rule.
+#[test]
+fn each_trace_of_the_model_is_refused_r47() {
+    play(&[
+        ("no rule", "B pre 1.1 Y, A att 1.0 X: late"),
+        ("first come, with repeats", "A pre 1.0 X, A att 1.0 X, A pre 1.1 Y, B att 1.0 X: late"),
+        ("repeat not noted", "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B"),
+        ("late attestation given", "A att 1.0 X, A pre 1.1 Y, A att 1.0 X, B att 1.0 X: late"),
+        ("any bytes consent", "A att 1.0 X, B att 1.1 Y, A pre 1.1 X: waits for B, B pre 1.1 Y: waits for A"),
+        ("one consent is enough", "A att 1.0 X, B att 1.1 Y, B pre 1.1 Y: waits for A"),
+        ("later level ignored", "A att 1.0 X, A att 2.0 X, B pre 1.1 Y: waits for A"),
+        ("fork without a rule", "A pre 1.0 X, A att 1.0 X, B pre 1.1 Y: waits for A, B att 1.1 Y"),
+        ("fork with repeats", "A pre 1.0 X, A att 1.0 X, A pre 1.1 Y, B att 1.0 X: late, A att 1.1 Y"),
+    ]);
+}
+
+#[test]
+fn bakers_that_agree_get_every_vote() {
+    play(&[
+        ("first round", "A pre 1.0 X, A att 1.0 X, B pre 1.0 X, B att 1.0 X"),
+        ("lost preattestation", "A att 1.0 X, B pre 1.0 X"),
+        ("first proposal", "A att 1.0 X, B att 1.0 X, A pre 2.3 X, A att 2.3 X, B pre 2.3 X, B att 2.3 X"),
+        ("second round", "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, A att 1.1 Y, B pre 1.1 Y, A pre 1.1 Y"),
+        ("dead baker", "A att 1.0 X, B pre 1.1 Y: waits for A, B att 1.1 Y, B att 2.0 X, B pre 2.1 Y"),
+        ("delay", "A att 1.0 X, B att 1.0 X, A pre 1.2 Y: waits for B, A pre 1.1 X: waits for B, B pre 1.2 Y"),
+        (
+            "three",
+            "authorize ABC, A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, C pre 1.1 Y: waits for B, B pre 1.1 Y",
+        ),
+        ("closed preattestations", "close 9, A att 1.0 X, B att 1.0 X, B pre 1.1 X: BelowWatermark"),
+    ]);
+}
+
+#[test]
+fn only_a_baker_itself_conflicts() {
+    play(&[
+        ("blocks", "A block 1.0 X, B block 1.0 Y: taken, A block 1.0 Y: Conflict, A block 2.0 X, B block 1.1 Y: late"),
+        ("DAL bits", "A att 1.0 X, B att 1.0 Y: taken, B att 1.0 X, B att 1.0 Y: Conflict"),
+        ("old request", "A att 2.0 X, B att 2.0 X, A att 1.0 X: BelowWatermark"),
+        ("disabled", "A att 1.0 X, A pre 1.1 X, disable it, B pre 1.2 Y: Disabled, B att 1.0 X: Disabled"),
+    ]);
+}
+
+#[test]
+fn the_rule_follows_the_authorized_keys() {
+    play(&[
+        ("added", "authorize A, - att 1.0 X, - pre 1.1 X, authorize AB, B pre 1.2 Y: waits for A, B att 1.0 X: late"),
+        ("added during a request", "- att 1.0 X: NotAuthenticated"),
+        ("removed", "A att 1.0 X, authorize BC, B pre 1.1 Y, A att 1.1 Y: BadAuthentication"),
+        ("forgotten with its key", "B pre 1.1 Y, A att 1.0 X: late, authorize A, - att 1.0 X"),
+        ("one is left", "A att 1.0 X, authorize B, B pre 1.1 Y, - pre 1.2 Y"),
+        ("one key twice", "authorize AA, - block 1.0 X, A block 1.0 Y: Conflict"),
+    ]);
+}
+
+#[test]
+fn format_2_keeps_its_rule_and_its_rows_r36() {
+    let mut agreed = Agreed::with(enrollment());
+    agreed.command(OperatorCommand::Format { format: 2 });
+    for (names, text) in [("A", "- att 1.0 X"), ("AB", "- pre 1.1 Y")] {
+        agreed.edit(authorize(names));
+        assert!(matches!(agreed.action(request(text)), ApplyOutcome::Granted { .. }));
+    }
+    let refusal = Refusal::FormatNotAgreed { format: 3, agreed: 2 };
+    assert_eq!(agreed.action(request("A att 2.0 X")), ApplyOutcome::Refused(refusal));
+    assert!(agreed.state.keys[&hash()].bakers.is_empty());
+}
+
+#[test]
+fn a_snapshot_keeps_the_bakers_in_the_same_bytes_r34() {
+    let machine = |steps: &[&str]| {
+        let commands = [
+            OperatorCommand::Format { format: 3 },
+            OperatorCommand::Enroll(Box::new(enrollment())),
+            OperatorCommand::Edit { key: hash(), generation: 1, edit: Box::new(authorize("AB")) },
+        ];
+        with(commands.map(Action::Command).into_iter().chain(steps.iter().copied().map(request)).collect()).1
+    };
+    let mut both = machine(&["A att 1.0 X", "B att 1.0 X", "B pre 1.1 Y"]);
+    let ((meta, bytes), mut new) = (snapshot(&mut both), with(Vec::new()).1);
+    install(&mut new, &meta, &bytes).unwrap();
+    assert_eq!(*new.reader().state(), *both.reader().state());
+    assert_eq!(new.reader().state().hash_at(6).unwrap(), both.reader().state().hash_at(6).unwrap());
+
+    let found = rows(&mut both).into_iter().filter(|(name, _)| name[0] == b'r');
+    let found = Vec::from_iter(found.map(|(name, value)| format!("{}: {}\n", hex::encode(name), hex::encode(value))));
+    assert_eq!(found.concat(), include_str!("golden_bakers.txt"));
+
+    let (meta, bytes) = snapshot(&mut machine(&["A att 1.0 X"]));
+    assert!(install(&mut both, &meta, &bytes).unwrap_err().to_string().contains("has forgotten what baker"));
+}
+
+proptest! {
+    #[test]
+    fn a_second_key_that_never_bakes_changes_no_answer(steps in prop::collection::vec("(block|pre|att) [1-3]\\.[0-2] [XY]", 0..40)) {
+        let (mut one, mut two) = (cluster("A"), cluster("AB"));
+        for step in steps {
+            prop_assert_eq!(one.action(request(&format!("- {step}"))), two.action(request(&format!("A {step}"))));
+        }
+    }
+}
