@@ -3,6 +3,7 @@
 #
 #   tests/scripts/test-arm64.sh PROGRAM
 set -eu
+"$(dirname "$0")/../../deploy/prerequisites.sh" arm64
 # The file system must not be tmpfs, so not in /tmp.
 dir=$(mktemp -d "${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}/arm64.XXXXXX")
 quorate="qemu-aarch64-static -L /usr/aarch64-linux-gnu $1 --config $dir/node.toml"

@@ -1,6 +1,8 @@
 #!/bin/bash
 # Builds the container image, and runs compose.sh with podman. Needs root, but no image registry: all images are made from one Debian 13.
 # Grafana is not in Debian, so an idle container takes its place.
+#
+#   tests/scripts/test-compose.sh [/IMAGE.tar.gz]    with the image of `make dist` instead
 set -euo pipefail
 cd "$(dirname "$0")/../../deploy"
 
@@ -29,7 +31,11 @@ if [ "${1:-}" != inside ]; then
 		debootstrap --variant=minbase --include=adduser,docker-compose,haproxy trixie "$dir/debian" http://deb.debian.org/debian
 		cp "$(command -v prometheus)" "$dir/debian/usr/bin"
 		tar -C "$dir/debian" -c . | podman import - docker.io/library/debian:bookworm-slim
-		podman build --file Containerfile --tag quorate ../target/package
+		if [ $# = 0 ]; then
+			podman build --file Containerfile --tag quorate ../target/package
+		else
+			podman tag "$(podman load --quiet --input "$1" | sed 's/^Loaded image.*: //')" quorate
+		fi
 		image docker.io/library/haproxy:2.6 'CMD ["haproxy"]'
 		image docker.io/prom/prometheus:v2.42.0 'ENTRYPOINT ["prometheus", "--config.file=/etc/prometheus/prometheus.yml"]'
 		image docker.io/grafana/grafana:11.6.0 'CMD ["sleep", "infinity"]'
@@ -58,6 +64,8 @@ wait_for_signatures() { # wait_for_signatures NUMBER
 }
 wait_for_signatures 3
 echo 'the cluster signs'
+# As `kubectl cp` does.
+docker compose exec -T n2 tar -C /etc/quorate -c node.toml | tar -t >/dev/null
 docker compose kill n1 >/dev/null 2>&1
 wait_for_signatures 10
 echo 'the cluster signs without node 1'
