@@ -176,7 +176,8 @@ impl Facts {
             (_, ["ping", "refused"]) => return (404, String::new()),
             (_, ["ping", _]) => return (200, self.pong.to_owned()),
             (Fault::Restarts, _) => return (503, String::new()),
-            (Fault::Floods, _) => json!({ "validated": ["0".repeat(10_000_000)] }),
+            // Without optimization, serde would block the thread of the test for seconds.
+            (Fault::Floods, _) => return (200, format!(r#"{{"validated":["{}"]}}"#, "0".repeat(10_000_000))),
             (Fault::NoJson, _) => return (200, "<html>".to_owned()),
             (_, ["header"]) => self.header(),
             (_, ["is_bootstrapped"]) => json!({ "bootstrapped": true, "sync_state": "synced" }),

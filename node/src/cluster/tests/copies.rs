@@ -77,7 +77,9 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
     let clone = world.start_folder(&copy, ANY.parse().unwrap()).await;
     let stop = stopped(&clone).await;
     assert_eq!(stop.exit, Exit::Damaged);
-    assert!(stop.what.contains("two processes have boot counter"), "{stop}");
+    // On a busy machine, the idle leader has added an empty entry by now, which the copy lacks.
+    let reasons = ["two processes have boot counter", "its data directory was restored"];
+    assert!(reasons.iter().any(|reason| stop.what.contains(reason)), "{stop}");
     drop(clone);
     world.end_others().await;
 
