@@ -45,8 +45,8 @@ async fn the_commands_of_the_runbook_work() {
         let is_value = |word: &str| word.chars().all(|char| char.is_ascii_uppercase());
         let words = command.split_whitespace().filter(|word| !is_value(word));
         let mut words: Vec<_> = words.collect();
-        // These need a value or a secret, so they are only looked up.
-        if command.split_whitespace().any(is_value) || ["cluster replace", "key import"].contains(&command) {
+        // These need a value, a secret or a baker's machine, so they are only looked up.
+        if command.split_whitespace().any(is_value) || ["check", "cluster replace", "key import"].contains(&command) {
             words.push("--help");
         }
         println!("{}", world.quorate(1, &words).await);

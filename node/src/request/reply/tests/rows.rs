@@ -4,7 +4,23 @@ use super::*;
 
 /// Returns every refusal and failure with its status, label and text.
 pub(crate) fn rows() -> Vec<(Reply, u16, &'static str, &'static str)> {
-    [by_policy(), by_rules(), by_watermark(), failures()].concat()
+    [by_policy(), by_rules(), by_watermark(), by_bakers(), failures()].concat()
+}
+
+fn by_bakers() -> Vec<(Reply, u16, &'static str, &'static str)> {
+    let row = |is_same_round, text| {
+        (refused(Refusal::OtherBaker { level_round: at(10, 0), is_same_round }), 409, "other_baker", text)
+    };
+    vec![
+        row(
+            true,
+            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb went to your other baker; nothing to do",
+        ),
+        row(
+            false,
+            "attestation level 10 and round 0 of key tz1VSUr8wwNhLAzempoch5d6hLRiTh8Cjcjb is too late: your other baker is further; if this repeats, check this baker's octez-node",
+        ),
+    ]
 }
 
 fn by_policy() -> Vec<(Reply, u16, &'static str, &'static str)> {
