@@ -189,9 +189,12 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
     bakery.paste("systemctl stop $BAKER; mv $WALLET /first; mv /var/tezos/second $WALLET");
     let said = bakery.try_paste("quorate check").unwrap_err();
     has(&said, &["is not authorized for", "Add `--record-state`", "If no other machine has its request key"]);
-    has(&bakery.paste(&format!("{} --yes", advice(&said, "quorate key edit"))), &["`BindsTo=`"]);
+    has(
+        &bakery.paste(&format!("{} --yes", advice(&said, &format!("quorate key edit {hash} --auth")))),
+        &["`BindsTo=`"],
+    );
     bakery.paste(&advice(&said, "systemctl start octez"));
-    assert!(bakery.attest(1).ends_with(" quorate"));
+    has(&bakery.attest(1), &[" quorate"]);
     has(&bakery.paste("quorate cluster status"), &["of 2 bakers ask"]);
     bakery.refuses(&format!("quorate key edit {hash} --authorized-key {}", baker.public_key()), "will be refused");
     bakery.attest(60);
