@@ -7,13 +7,14 @@ use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use openraft::alias::SnapshotOf;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use raft_store::audit::AuditEvent;
 use raft_store::codec::{self, Request, Response};
 use raft_store::hello::Boot;
 use raft_store::types::{LeaderId, Types};
 use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use super::Inner;
@@ -123,7 +124,7 @@ impl Inner {
             RequestKind::Stop | RequestKind::Card => Err(not_handled("this request is for strangers")),
             RequestKind::Watch => Err(not_handled("this request has no response")),
             RequestKind::Raft => self.handle_raft(raft_node, peer, &body).await,
-            RequestKind::Snapshot => install_snapshot(raft_node, peer, &body).await,
+            RequestKind::Snapshot => self.install_snapshot(raft_node, peer, &body).await,
             RequestKind::Forward => {
                 let request: ForwardedRequest = codec::decode(&body).map_err(not_handled)?;
                 self.handle_forwarded(request, peer.id).await
@@ -144,11 +145,7 @@ impl Inner {
         let raft = &raft_node.raft;
         let response = match request {
             Request::Append(r) => {
-                // One after the other, because openraft stops if it has to note the end of the log for
-                // one message after it has begun to write the entries of the next one.
-                // While the disk hangs, those that wait must not fill the connection.
-                let turn = timeout(self.times.patience(), self.appending.acquire()).await;
-                let _one_at_a_time = turn.map_err(|_elapsed| not_handled("its disk hangs"))?;
+                let _turn = self.turn_to_append().await?;
                 let appended = raft.append_entries(r).await.map_err(not_handled)?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     *self.append_at.lock() = Instant::now();
@@ -175,19 +172,34 @@ impl Inner {
         };
         codec::encode_form(&response).map_err(not_handled)
     }
-}
 
-async fn install_snapshot(raft_node: &RaftNode, peer: Peer, body: &[u8]) -> Result<Vec<u8>, CallError> {
-    let (request, data) = split_snapshot(body).ok_or_else(|| not_handled("truncated snapshot"))?;
-    let request: Request = codec::decode_form(request).map_err(not_handled)?;
-    check_same_sender(peer, request.sender())?;
-    let Request::Snapshot { vote, meta, .. } = request else {
-        return Err(not_handled("this request is for snapshots only"));
-    };
-    let snapshot = SnapshotOf::<Types, _> { meta, snapshot: data.to_vec() };
-    let installed = raft_node.raft.install_full_snapshot(vote, snapshot).await;
-    let response = Response::Snapshot(installed.map_err(not_handled)?);
-    codec::encode_form(&response).map_err(not_handled)
+    /// Lets one message of the leader pass at a time. Openraft stops if it has to note the end of the log for one
+    /// message after it has begun to write the entries of the next one.
+    async fn turn_to_append(&self) -> Result<SemaphorePermit<'_>, CallError> {
+        // While the disk hangs, those that wait must not fill the connection.
+        let turn = timeout(self.times.patience(), self.appending.acquire()).await;
+        turn.map_err(|_elapsed| not_handled("its disk hangs"))?.map_err(not_handled)
+    }
+
+    async fn install_snapshot(&self, raft_node: &RaftNode, peer: Peer, body: &[u8]) -> Result<Vec<u8>, CallError> {
+        let (request, data) = split_snapshot(body).ok_or_else(|| not_handled("truncated snapshot"))?;
+        let request: Request = codec::decode_form(request).map_err(not_handled)?;
+        check_same_sender(peer, request.sender())?;
+        let Request::Snapshot { vote, meta, .. } = request else {
+            return Err(not_handled("this request is for snapshots only"));
+        };
+        let _turn = self.turn_to_append().await?;
+        // It also stops if it installs a snapshot that ends before its log does. It skips one whose entries are committed.
+        let last = meta.last_log_id;
+        if raft_node.log.durable().last > last {
+            let commit = AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
+            raft_node.raft.append_entries(commit).await.map_err(not_handled)?;
+        }
+        let snapshot = SnapshotOf::<Types, _> { meta, snapshot: data.to_vec() };
+        let installed = raft_node.raft.install_full_snapshot(vote, snapshot).await;
+        let response = Response::Snapshot(installed.map_err(not_handled)?);
+        codec::encode_form(&response).map_err(not_handled)
+    }
 }
 
 fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, CallError> {
