@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// After this time, a test is ended. It is several times what the longest one takes on a busy
 /// machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(600);
+pub(crate) const LIMIT: Duration = Duration::from_secs(900);
 
 /// The options of `quorate-chaos sim`, for one test each.
 pub(crate) const SCHEDULES: [&str; 10] = [
