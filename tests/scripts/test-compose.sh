@@ -2,7 +2,7 @@
 # Builds the container image, and runs compose.sh with podman. Needs root, but no image registry: all images are made from one Debian 13.
 # Grafana is not in Debian, so an idle container takes its place.
 #
-#   tests/scripts/test-compose.sh [/IMAGE.tar.gz]    with the image of `make dist` instead
+#   tests/scripts/test-compose.sh [/IMAGE.tar]    with the image of `make dist` instead
 set -euo pipefail
 cd "$(dirname "$0")/../../deploy"
 

@@ -129,4 +129,5 @@ def image(native: Program, files: Files, out: Path) -> None:
     }
     manifest = [{"Config": "config.json", "RepoTags": [f"quorate:{version()}"], "Layers": ["layer.tar"]}]
     whole = {"config.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode(), "layer.tar": layer}
-    (out / f"quorate-{version()}-image-{native.arch}.tar.gz").write_bytes(compressed(tar(whole)))
+    # Debian 12's podman has refused a compressed one.
+    (out / f"quorate-{version()}-image-{native.arch}.tar").write_bytes(tar(whole))
