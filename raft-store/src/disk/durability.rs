@@ -163,7 +163,7 @@ impl<'a> Machine<'a> {
             "zfs" => return check_dataset(&mount.source),
             "btrfs" => self.btrfs_devices(&mount.source),
             _ if !mount.device.starts_with("0:") => {
-                vec![self.sys.join("dev/block").join(&mount.device)]
+                self.devices(|device| text(&device.join("dev")).as_ref() == Some(&mount.device))
             }
             _ => {
                 let reason = format!("{place} is a file system that Quorate does not know");
@@ -211,6 +211,11 @@ impl<'a> Machine<'a> {
         Doubt { has_old_files: true, remedy: Some(remedy), ..doubt }
     }
 
+    /// Searches all block devices, because Podman hides their index in `/sys/dev/block`.
+    fn devices(&self, fits: impl Fn(&PathBuf) -> bool) -> Vec<PathBuf> {
+        entries(&self.sys.join("class/block")).into_iter().filter(fits).collect()
+    }
+
     /// Returns the devices of a btrfs in `/sys`. Its mount names one of them, or `/dev/root`.
     fn btrfs_devices(&self, source: &Path) -> Vec<PathBuf> {
         let name = source.file_name().unwrap_or_default().to_string_lossy();
@@ -222,11 +227,7 @@ impl<'a> Machine<'a> {
         match devices.iter().find(|devices| devices.iter().any(is_source)) {
             Some(devices) => devices.clone(),
             // Some containers see only the devices.
-            None if devices.is_empty() => {
-                let mut all = entries(&self.sys.join("class/block"));
-                all.retain(is_source);
-                all
-            }
+            None if devices.is_empty() => self.devices(is_source),
             None => devices.concat(),
         }
     }

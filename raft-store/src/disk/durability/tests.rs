@@ -141,10 +141,10 @@ const MACHINES: [(&str, &str, &str); 45] = [
     ("30 28 0:30 / /mnt rw - tmpfs t rw\n31 30 8:1 / /mnt/q rw - ext4 /dev/sda1 rw", "/mnt/q/data", ""),
 ];
 
-/// Creates the files of `/sys` that describe [`DISKS`] and [`BTRFS`].
+/// Creates the files of `/sys` that describe [`DISKS`] and [`BTRFS`]. As with Podman, `dev/block` has none.
 fn create_sys(sys: &Path) {
     let blocks = sys.join("block");
-    fs::create_dir_all(sys.join("dev/block")).unwrap();
+    fs::create_dir_all(sys.join("class/block")).unwrap();
     for (name, files, parts) in DISKS {
         let dir = blocks.join(name);
         fs::create_dir_all(dir.join("slaves")).unwrap();
@@ -156,7 +156,7 @@ fn create_sys(sys: &Path) {
         for part in parts {
             symlink(blocks.join(part), dir.join("slaves").join(part)).unwrap();
         }
-        symlink(&dir, sys.join("dev/block").join(files[0].1)).unwrap();
+        symlink(&dir, sys.join("class/block").join(dir.file_name().unwrap())).unwrap();
     }
     for (id, disks) in BTRFS {
         let dir = sys.join("fs/btrfs").join(id).join("devices");
@@ -191,8 +191,6 @@ fn a_btrfs_is_found_by_its_device_in_a_container() {
     let sys = tempfile::tempdir().unwrap();
     create_sys(sys.path());
     fs::remove_dir_all(sys.path().join("fs")).unwrap();
-    fs::create_dir(sys.path().join("class")).unwrap();
-    symlink(sys.path().join("block"), sys.path().join("class/block")).unwrap();
     for (source, is_found) in [("mapper/luks-1", true), ("sdz", false)] {
         let line = format!("28 1 0:27 /@ / rw - btrfs /dev/{source} rw");
         let machine = Machine::new(&line, sys.path());
