@@ -5,6 +5,7 @@
 #   tests/scripts/test-compose.sh [/IMAGE.tar]    with the image of `make dist` instead
 set -euo pipefail
 cd "$(dirname "$0")/../../deploy"
+debian=$CACHE/debian-trixie-with-compose
 
 if [ "${1:-}" != inside ]; then
 	dir=$(mktemp -d "$CACHE/containers.XXXXXX")
@@ -27,10 +28,14 @@ if [ "${1:-}" != inside ]; then
 	mkdir "$dir/bin"
 	image() { printf 'FROM debian:bookworm-slim\n%s\n' "$2" | podman build --tag "$1" --file - "$dir/bin"; }
 	echo 'building the images'
-	{
-		debootstrap --variant=minbase --include=adduser,docker-compose,haproxy trixie "$dir/debian" http://deb.debian.org/debian
-		cp "$(command -v prometheus)" "$dir/debian/usr/bin"
-		tar -C "$dir/debian" -c . | podman import - docker.io/library/debian:bookworm-slim
+	# In a subshell, or the trap would print the log into itself.
+	(
+		if [ ! -e "$debian" ]; then
+			debootstrap --variant=minbase --include=adduser,docker-compose,haproxy trixie "$dir/debian" http://deb.debian.org/debian
+			cp "$(command -v prometheus)" "$dir/debian/usr/bin"
+			mv "$dir/debian" "$debian"
+		fi
+		tar -C "$debian" -c . | podman import - docker.io/library/debian:bookworm-slim
 		if [ $# = 0 ]; then
 			podman build --file Containerfile --tag quorate ../target/package
 		else
@@ -39,7 +44,7 @@ if [ "${1:-}" != inside ]; then
 		image docker.io/library/haproxy:2.6 'CMD ["haproxy"]'
 		image docker.io/prom/prometheus:v2.42.0 'ENTRYPOINT ["prometheus", "--config.file=/etc/prometheus/prometheus.yml"]'
 		image docker.io/grafana/grafana:11.6.0 'CMD ["sleep", "infinity"]'
-	} >"$dir/build.log" 2>&1
+	) >"$dir/build.log" 2>&1
 	# The containers get their own network and process ids, and end with this script.
 	unshare --net --pid --mount-proc --fork --kill-child ../tests/scripts/test-compose.sh inside
 	exit
@@ -50,7 +55,7 @@ ip link set lo up
 mount -t tmpfs tmpfs /run/containers
 export PATH=$dir/bin:$PATH DOCKER_HOST=unix://$dir/podman.sock
 # The image exists already.
-printf '#!/bin/sh\n[ "$1" = build ] || { shift; exec %s "$@"; }\n' "$dir/debian/usr/libexec/docker/cli-plugins/docker-compose" >"$dir/bin/docker"
+printf '#!/bin/sh\n[ "$1" = build ] || { shift; exec %s "$@"; }\n' "$debian/usr/libexec/docker/cli-plugins/docker-compose" >"$dir/bin/docker"
 chmod +x "$dir/bin/docker"
 podman system service --time=0 "$DOCKER_HOST" >"$dir/podman.log" 2>&1 &
 ./compose.sh >"$dir/compose.log" 2>&1 &
@@ -60,6 +65,8 @@ wait_for_signatures() { # wait_for_signatures NUMBER
 		if [ "$(grep -c '"signature":"edsig' "$dir/compose.log")" -ge "$1" ]; then return; fi
 		sleep 0.1
 	done
+	docker compose logs n1 haproxy
+	docker compose exec -T n1 quorate status
 	return 1
 }
 wait_for_signatures 3
