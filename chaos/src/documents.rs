@@ -69,6 +69,12 @@ fn every_requirement_has_a_test_or_a_reason() {
     assert_eq!(number, 48);
 }
 
+fn has_heading(page: &Path, anchor: &str) -> bool {
+    let is_dropped = |c: char| !c.is_alphanumeric() && !" -_".contains(c);
+    let text = fs::read_to_string(page).unwrap().to_lowercase();
+    text.lines().any(|line| line.starts_with('#') && line.replace(is_dropped, "").trim().replace(' ', "-") == anchor)
+}
+
 #[test]
 fn every_file_that_the_docs_name_exists() {
     let files = ["", "docs", "docs/dev"]
@@ -87,12 +93,13 @@ fn every_file_that_the_docs_name_exists() {
             assert!(!is_source || root().join(name).exists(), "{document} names {name}, which is not there");
         }
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let file = link.split('#').next().unwrap_or_default();
-            if file.is_empty() || link.starts_with("http") {
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            if link.starts_with("http") {
                 continue;
             }
-            let target = path.parent().unwrap().join(file);
+            let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
             assert!(target.exists(), "{document} links to {link}, which is not there");
+            assert!(heading.is_empty() || has_heading(&target, heading), "{document} links to {link}: no such heading");
         }
     }
 }
