@@ -222,9 +222,9 @@ with_setup() {
 if [ "$way" = by-hand ]; then by_hand; else with_setup; fi
 echo "installed after $(($(date +%s) - started)) s"
 
-sign() { # sign LEVEL: asks for an attestation through the load balancer
+sign() { # sign LEVEL [ROUND]: asks for an attestation through the load balancer
 	local message signature
-	message=137a06a770$(printf 'b5%.0s' $(seq 32))150000$(printf %08x "$1")00000000$(printf '5a%.0s' $(seq 32))
+	message=137a06a770$(printf 'b5%.0s' $(seq 32))150000$(printf %08x "$1" "${2:-0}")$(printf '5a%.0s' $(seq 32))
 	signature=$(cd tests/octez && python3 -Bc 'import keys, sys; print(keys.sign_request(sys.argv[1], sys.argv[2], bytes.fromhex(sys.argv[3])))' \
 		"${signer:-$request_secret}" $key "$message")
 	on baker "curl -fsS -H content-type:application/json -d '\"$message\"' ${url:-http://127.0.0.1:6732}/keys/$key?authentication=$signature" |
@@ -247,14 +247,14 @@ if [ "$way" = packages ]; then
 fi
 on baker 'systemctl stop octez-node'
 
-# Signs one level after the other through the load balancer, until the upgrade is complete. Then signs once with each node.
+# Signs one round after the other through the load balancer, until the upgrade is complete. Then signs once with each node.
 bake() {
-	local level=1083 node
+	local level=1083 round=0 node
 	while [ -e "$dir/baking" ]; do
-		sign $level || echo "level $level got no signature" >>"$dir/missed"
-		level=$((level + 1))
-		sleep 0.2 # levels may not rise faster than the chain for long
+		sign $level $round || echo "round $round got no signature" >>"$dir/missed"
+		round=$((round + 1))
 	done
+	echo "the baker has sent $round requests during the upgrade"
 	for node in 1 2 3; do
 		url=http://10.0.0.$node:6732 sign $((level + node)) || echo "node $node does not sign" >>"$dir/missed"
 	done
@@ -286,10 +286,14 @@ if [ -n "$newer" ]; then
 	if [ -s "$dir/missed" ]; then cat "$dir/missed"; exit 1; fi
 	for machine in n1 n2 n3; do on "$machine" 'quorate --version'; done
 	echo "every request was signed during the upgrade, and every node signs after it"
+	# The next step in CHANGELOG.md.
+	cp "$newer" "$dir/baker/root/newer.deb"
+	on baker 'systemctl start octez-node; apt-get install -y ./newer.deb >/dev/null 2>&1; quorate connect $NODE --yes'
+	on baker '. /chain/way; systemctl stop $BAKER octez-node haproxy'
+	url=http://$(awk '$1 == "bind" { print $2; exit }' "$dir/baker/etc/quorate/haproxy.cfg")
 fi
 
-level=1083
-[ -z "$newer" ] || level=1983 # above those of the upgrade
+level=1090
 kill -KILL "${pid[n1]}"
 sign $level
 echo "the baker gets signatures after a machine has failed"
