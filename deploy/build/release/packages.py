@@ -103,7 +103,8 @@ def image(native: Program, files: Files, out: Path) -> None:
     """Writes an archive for `docker load`. It has no base image, because such a one changes from day to day."""
     # For compose.yaml, kubernetes.yaml, `kubectl cp`, and commands as root.
     tools = ["/bin/sh", "/bin/cat", "/bin/sleep", "/bin/tar", "/usr/bin/id"]
-    libraries = re.findall(r"(/\S+) \(0x", run("ldd", native.path, *tools))
+    # `LD_PRELOAD` and `LD_LIBRARY_PATH` would bring other libraries into the image.
+    libraries = re.findall(r"(/\S+) \(0x", run("ldd", native.path, *tools, env={}))
     notices = [f"/usr/share/doc/{name}/copyright" for name in IN_IMAGE]
     notices += [f"/usr/share/common-licenses/{name}" for name in ("GPL-2", "GPL-3", "LGPL-2.1", "MPL-2.0")]
     # The bundle in /etc also has the authorities that only this machine trusts.
