@@ -22,6 +22,7 @@ name() { echo "q$$-$1"; }
 declare -A pid
 
 clean_up() {
+	rm -f "$dir/baking"
 	for machine in "${machines[@]}"; do
 		kill -KILL "${pid[$machine]:-}" 2>/dev/null || true
 	done
@@ -278,7 +279,7 @@ if [ -n "$newer" ]; then
 	leader=$(on n1 'runuser -u quorate -- quorate cluster status' | sed -n 's/^leader: node \([0-9]\).*/\1/p')
 	upgrade $((leader % 3 + 1))
 	for _ in 2 3; do
-		next=$(sed -n 's/.* on node \([0-9]\) next.*/\1/p' "$dir/out")
+		next=$(tr -s '\n ' ' ' <"$dir/out" | grep -oP '[123](?= next,)') || { cat "$dir/out"; exit 1; }
 		upgrade "$next"
 	done
 	rm "$dir/baking"
@@ -288,8 +289,10 @@ if [ -n "$newer" ]; then
 	echo "every request was signed during the upgrade, and every node signs after it"
 	# The next step in CHANGELOG.md.
 	cp "$newer" "$dir/baker/root/newer.deb"
-	on baker 'systemctl start octez-node; apt-get install -y ./newer.deb >/dev/null 2>&1; quorate connect $NODE --yes'
-	on baker '. /chain/way; systemctl stop $BAKER octez-node haproxy'
+	on baker 'systemctl start octez-node; apt-get install -y ./newer.deb >/dev/null 2>&1'
+	# It ends with 1, because this test asks instead of the baker, which is off.
+	on baker '! quorate connect $NODE --yes' >"$dir/out" 2>&1 && grep 'fine: the wallet of your baker gets a signature' "$dir/out" || { cat "$dir/out"; exit 1; }
+	on baker 'systemctl stop octez-node haproxy'
 	url=http://$(awk '$1 == "bind" { print $2; exit }' "$dir/baker/etc/quorate/haproxy.cfg")
 fi
 
