@@ -24,10 +24,10 @@ use self::plan::Plan;
 use super::args::key_hash;
 use super::check::baker::{self, closed, firewall, through, try_ports};
 use super::check::findings::{Findings, found};
-use super::key::old_signer::NO_KEY;
 use crate::local::balancer::{self, Balancer, PROGRAM, USUAL, get};
 use crate::local::machine::Machine;
 use crate::local::octez::{Line, Program, account};
+use crate::local::old_signer::NO_KEY;
 use crate::local::output::{self, note};
 use crate::local::wallets::REQUESTS;
 

@@ -19,4 +19,3 @@ mod requests;
 mod secrets;
 mod settings;
 pub(super) mod setup;
-mod talk;

@@ -9,7 +9,6 @@ pub(super) mod enroll;
 mod imported;
 mod keystore;
 mod list;
-pub(super) mod old_signer;
 mod passwords;
 mod seal;
 mod secret;

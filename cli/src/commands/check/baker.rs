@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::findings::{Findings, found};
 use super::wallets;
-use crate::commands::key::old_signer::NO_KEY;
 use crate::local::balancer::{Balancer, get};
 use crate::local::machine::{Machine, PAUSE};
 use crate::local::network::address_towards;
+use crate::local::old_signer::NO_KEY;
 
 /// How long a port may take to answer, and HAProxy to notice a node.
 const PATIENCE: Duration = Duration::from_secs(3);

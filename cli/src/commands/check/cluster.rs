@@ -10,10 +10,10 @@ use tezos::{ChainId, PublicKeyHash};
 
 use super::findings::{Findings, found};
 use super::wallets::old_signers;
-use crate::commands::key::old_signer;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
+use crate::local::old_signer;
 
 pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &Status) -> Result<(), ExitError> {
     let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());

@@ -4,20 +4,20 @@ use node::config::HeartbeatUrl;
 use node::exit::{Exit, ExitError};
 use node::ops::heartbeat_url;
 
-use super::talk;
 use crate::local::output::note;
+use crate::local::prompt;
 
 /// Returns the URL of the option, or asks a person for one. Either way, it has taken a heartbeat.
 pub(super) async fn url(given: Option<&str>, yes: bool) -> Result<Option<HeartbeatUrl>, ExitError> {
     match given {
         Some(text) => tried(text).await,
-        None if yes || talk::is_script() => Ok(None),
+        None if yes || prompt::is_script() => Ok(None),
         None => {
             note(
                 "\nFor alerts on your phone, create a check at healthchecks.io, with a period of\n\
                  1 minute and a grace time of 5. It rings when Quorate stops calling its URL.",
             );
-            talk::ask("Its ping URL", Some(LATER.to_owned()), "--heartbeat-url URL", tried).await
+            prompt::ask("Its ping URL", Some(LATER.to_owned()), "--heartbeat-url URL", tried).await
         }
     }
 }
@@ -30,7 +30,7 @@ async fn tried(text: &str) -> Result<Option<HeartbeatUrl>, ExitError> {
     }
     let url = HeartbeatUrl::try_from(text.to_owned()).map_err(|what| ExitError::new(Exit::Config, what))?;
     heartbeat_url::request(&url).await.map_err(ExitError::failed)?;
-    talk::remark(&format!(
+    prompt::remark(&format!(
         "{url} has taken a test. The check there must be green now.\nIf your key is not enrolled within five minutes, it rings once."
     ));
     Ok(Some(url))

@@ -8,10 +8,10 @@ use status::LEVEL_S;
 use status::words::duration;
 use tezos::{ChainId, PublicKey, PublicKeyHash};
 
-use super::talk::{self, remark};
 use crate::commands::args::key_hash;
 use crate::local::octez::Program;
 use crate::local::output::note;
+use crate::local::prompt::{self, remark};
 use crate::local::wallets::Wallet;
 
 /// A baker, and the keys that the chain names for it.
@@ -55,7 +55,7 @@ pub(super) async fn chain(known: Option<OctezNode>) -> Result<OctezNode, ExitErr
         return show(node).await;
     }
     let check = async |text: &str| show(OctezNode::find(text).await?).await;
-    talk::ask("Address of your octez-node", None, "--octez-node ADDRESS", check).await
+    prompt::ask("Address of your octez-node", None, "--octez-node ADDRESS", check).await
 }
 
 impl Baker {
@@ -81,7 +81,7 @@ impl Baker {
             return check(&address.to_string()).await;
         }
         let default = default.or_else(|| Wallet::here().iter().find_map(Wallet::baker));
-        talk::ask("Address of your baker (tz...)", default.map(|key| key.to_string()), "--baker tz...", check).await
+        prompt::ask("Address of your baker (tz...)", default.map(|key| key.to_string()), "--baker tz...", check).await
     }
 
     pub(super) fn hashes(&self) -> Vec<PublicKeyHash> {

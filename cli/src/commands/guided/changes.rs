@@ -6,8 +6,8 @@ use status::Status;
 use tezos::PublicKeyHash;
 
 use super::baker::Baker;
-use super::talk;
 use crate::local::machine::Machine;
+use crate::local::prompt;
 
 /// Checks that another baker exists, and that the enrolled keys are not all those of a different one.
 pub(super) async fn check_baker(
@@ -45,5 +45,5 @@ pub(super) async fn check_restart(status: &Status, field: &str, new: &str, yes: 
 pub(super) async fn check_spare(status: &Status, yes: bool) -> Result<(), ExitError> {
     let is_needed = status.may_fail == Some(0) && status.nodes.len() > 1;
     let question = "No node may fail now, so signing may stop while this one restarts. Continue?";
-    talk::require(question, yes || !is_needed, "nothing was changed.").await
+    prompt::require(question, yes || !is_needed, "nothing was changed.").await
 }

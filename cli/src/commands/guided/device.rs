@@ -16,12 +16,12 @@ use tezos::PublicKeyHash;
 use tokio::time::timeout;
 use toml::Value;
 
-use super::talk::{self, remark};
 use super::{changes, keys, settings};
 use crate::commands::check::devices::check_new;
 use crate::local::machine::Machine;
 use crate::local::network::address_towards;
 use crate::local::octez::Program;
+use crate::local::prompt::{self, remark};
 use crate::local::{runtime, user};
 
 /// How long a signer may take for a public key. In the wrong protocol, it may never answer.
@@ -108,7 +108,7 @@ pub(super) fn find(machine: &Machine, key: PublicKeyHash) -> Result<Option<Signe
 /// Asks whether the first key is in a device, and connects to its signer. Returns whether it has.
 pub(super) async fn ask(machine: &Machine, question: &str, keys: &[PublicKeyHash]) -> Result<bool, ExitError> {
     let Some(key) = keys.first() else { return Ok(false) };
-    if !talk::agrees(question, false).await? {
+    if !prompt::agrees(question, false).await? {
         return Ok(false);
     }
     // Only after the yes, because such a device shows a dialog for a key that it lacks.
@@ -131,7 +131,7 @@ pub(super) async fn ask(machine: &Machine, question: &str, keys: &[PublicKeyHash
         Choice::At(address) => connect(machine, &address, keys, false).await.map(|()| true),
         Choice::VotesOnly => Ok(false),
     };
-    talk::ask("Address of its signer (or none)", default, "--signer ADDRESS", check).await
+    prompt::ask("Address of its signer (or none)", default, "--signer ADDRESS", check).await
 }
 
 /// Adds a signer to `node.toml`, if it passes its checks. It gets those of the keys that it knows, and must know one.

@@ -14,9 +14,10 @@ use raft_store::identity::ClusterState;
 use status::words::and;
 use tezos::PublicKeyHash;
 
-use super::{settings, talk};
+use super::settings;
 use crate::local::machine::{Machine, run, systemctl};
 use crate::local::output::line;
+use crate::local::prompt;
 use crate::local::user;
 
 /// What else a node keeps in its data directory.
@@ -48,7 +49,7 @@ impl Erase {
                  check` succeeds and `quorate key list`\nshows it as enabled. Delete the node and these keys?"
             ),
         };
-        talk::require(&question, self.yes, UNCHANGED).await?;
+        prompt::require(&question, self.yes, UNCHANGED).await?;
         // The question may have been open for long.
         if machine.pid()?.is_some() {
             check_unneeded(machine, &config).await?;
@@ -118,10 +119,10 @@ async fn check_unneeded(machine: &Machine, config: &Config) -> Result<(), ExitEr
 
 /// Asks a question that `--yes` does not answer.
 async fn ask_person(question: &str) -> Result<(), ExitError> {
-    if talk::is_script() {
+    if prompt::is_script() {
         return Err(ExitError::failed(format!("{UNCHANGED} Only a person in a terminal can answer this:\n{question}")));
     }
-    talk::require(question, false, UNCHANGED).await
+    prompt::require(question, false, UNCHANGED).await
 }
 
 /// Runs as the user of the node, so no link in its directory leads root elsewhere.

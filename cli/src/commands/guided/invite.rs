@@ -11,16 +11,19 @@ use tokio::time::{Instant, sleep};
 
 use super::keys;
 use super::next_steps::show_baker;
-use super::talk::{self, ADDING, number};
 use crate::commands::cluster::change::check_responding;
 use crate::local::machine::{Machine, PAUSE};
 use crate::local::output::{self, note};
+use crate::local::prompt::{self, number};
 use crate::local::{AdminClient, terminal};
 use status::words::{allow_peer, and};
 
 /// How long a line is valid, in seconds. That of a script needs no further yes.
 const VALID_S: u64 = 24 * 3600;
 const VALID_CONFIRMED_S: u64 = 3600;
+
+/// How long new nodes may take to become members and receive their keys.
+pub(super) const ADDING: Duration = Duration::from_secs(120);
 
 /// New nodes are usually added within this time.
 const SLOW: Duration = Duration::from_secs(20);
@@ -112,8 +115,8 @@ impl Invite {
             return Ok(used.clone());
         }
         let replaces = self.replaces(status, open.as_ref())?;
-        if talk::is_script() && !self.yes {
-            return Err(talk::missing("--yes"));
+        if prompt::is_script() && !self.yes {
+            return Err(prompt::missing("--yes"));
         }
         let confirmed = Some(keys::enabled(machine).await?.0).filter(|_| self.yes);
         if let Some(same) = open.filter(|open| open.replaces == replaces && open.confirmed == confirmed) {
@@ -211,7 +214,7 @@ async fn wait_for_guests(node: &AdminClient, code: &Code) -> Result<Invitation, 
     loop {
         let invitation = current(node, code).await?;
         for guest in invitation.guests.iter().filter(|guest| !shown.contains(*guest)) {
-            talk::remark(&format!("{} is here", guest.describe()));
+            prompt::remark(&format!("{} is here", guest.describe()));
         }
         if invitation.missing() == 0 {
             return Ok(invitation);
@@ -238,7 +241,7 @@ async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: 
         1 => format!("\nIt gets {secret}, and replaces {old} for good. Is it yours?"),
         _ => format!("\nThey get {secret}, and replace {old} for good. Are they yours?"),
     };
-    if !talk::agrees(&question, false).await? {
+    if !prompt::agrees(&question, false).await? {
         machine.node()?.replace_invitation(None, None).await?;
         return Err(ExitError::failed(format!(
             "nothing was sent, and the line is worthless now. For a new one, run: quorate {command}"

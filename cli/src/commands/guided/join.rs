@@ -20,12 +20,13 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::device::{self, Choice};
+use super::invite::ADDING;
 use super::place::{self, Place};
-use super::talk::{self, ADDING};
-use super::{old_node, secrets, settings};
+use super::{next_steps, old_node, secrets, settings};
 use crate::local::machine::Machine;
 use crate::local::network::address_towards;
 use crate::local::output::note;
+use crate::local::prompt;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const VISIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -117,8 +118,8 @@ impl Join {
     async fn create(&self, machine: &Machine, way: &Way, welcome: &Welcome, address: IpAddr) -> Result<(), ExitError> {
         let keys = Vec::from_iter(welcome.device_keys.iter().copied());
         let must_ask = !keys.is_empty() && self.signer.is_none() && machine.signers().is_empty();
-        if must_ask && talk::is_script() {
-            return Err(talk::missing("--signer ADDRESS, or --signer none if this machine has no device"));
+        if must_ask && prompt::is_script() {
+            return Err(prompt::missing("--signer ADDRESS, or --signer none if this machine has no device"));
         }
         if keys.is_empty() && matches!(self.signer, Some(Choice::At(_))) {
             return Err(ExitError::failed(format!(
@@ -140,7 +141,7 @@ impl Join {
         }
         name_differences(&machine.config()?, welcome).await;
         if let Some(old) = machine.create(&welcome.members).await? {
-            talk::put_aside(&old);
+            next_steps::show_put_aside(&old);
         }
         let question = "This cluster signs with devices. A machine without one only votes.\nIs the key in a device on this machine?";
         if must_ask && !device::ask(machine, question, &keys).await? {
@@ -154,7 +155,7 @@ impl Join {
                 welcome.host
             ));
         }
-        if welcome.has_hsm && !talk::is_script() && !machine.config()?.keystores.is_empty() {
+        if welcome.has_hsm && !prompt::is_script() && !machine.config()?.keystores.is_empty() {
             note(&format!("{} signs with an HSM. Its PIN stays there.", welcome.host));
             if !secrets::connect_hsm(machine).await? {
                 note("This machine votes, but cannot sign with the keys in that HSM.");

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 use super::baker::{self, Baker, other_signer};
 use super::next_steps::show_baker;
 use super::secrets::Secrets;
-use super::talk::{self, number};
 use super::{recover, requests};
 use crate::commands::args::{item, key_hash};
 use crate::commands::key::check::print_missing;
@@ -23,6 +22,7 @@ use crate::commands::key::silence::MARGIN;
 use crate::local::machine::{Machine, run};
 use crate::local::octez::Program;
 use crate::local::output::note;
+use crate::local::prompt::{self, number};
 use crate::local::terminal;
 use crate::local::wallets::Wallet;
 use status::words::and;
@@ -107,12 +107,12 @@ impl Add {
             return Ok(());
         };
         let refused = format!("no key was enrolled, because {rival}.");
-        if self.yes || talk::is_script() {
+        if self.yes || prompt::is_script() {
             return Err(ExitError::failed(refused));
         }
         note(&format!("\nWARNING: {rival}."));
         let question = "Two clusters with one key get you slashed. Continue anyway?";
-        talk::require(question, false, &refused).await?;
+        prompt::require(question, false, &refused).await?;
         self.overruled.borrow_mut().push(rival);
         Ok(())
     }
@@ -120,10 +120,10 @@ impl Add {
     /// Returns whether the chain and the operator both say that no other signer uses the keys.
     pub(super) async fn is_free(&self, machine: &Machine, chain: &OctezNode, baker: &Baker) -> Result<bool, ExitError> {
         match other_signer(chain, &baker.hashes(), self.yes).await? {
-            None => talk::agrees(is_off(machine), self.yes).await,
-            Some(other) if self.yes || talk::is_script() => Err(not_enrolled(&other)),
+            None => prompt::agrees(is_off(machine), self.yes).await,
+            Some(other) if self.yes || prompt::is_script() => Err(not_enrolled(&other)),
             Some(other) => {
-                talk::remark(&format!(
+                prompt::remark(&format!(
                     "{other}\nIf that is Quorate on another machine, stop here: this machine needs the line\n\
                      that `quorate setup` shows there. If it is your old signer, leave it on."
                 ));
@@ -159,10 +159,10 @@ impl Add {
         while other_signer(chain, &baker.hashes(), self.yes).await?.is_some() {
             sleep(Duration::from_secs(2)).await;
         }
-        if !self.yes && !talk::is_script() {
+        if !self.yes && !prompt::is_script() {
             terminal::discard_input();
         }
-        talk::require(
+        prompt::require(
             is_off(machine),
             self.yes,
             "the key is not enrolled. When the old signer is off, run the same command again.",
@@ -273,7 +273,7 @@ pub(in crate::commands) async fn send(
         let names = and(lacking.iter().map(|node| format!("{} at {}", node.name, node.address.short())));
         let question =
             format!("\nSend the secret {} of {}\nto {names}?", number(keys.len(), "key", "keys"), and(&keys));
-        talk::require(&question, yes, "nothing was sent. `quorate key send` asks again.").await?;
+        prompt::require(&question, yes, "nothing was sent. `quorate key send` asks again.").await?;
     }
     if !nodes.is_empty() {
         failures.extend(node.send_keys(&nodes, &keys).await?);

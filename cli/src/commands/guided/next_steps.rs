@@ -29,3 +29,8 @@ pub(super) fn show_baker(machine: &Machine, when: &str, options: &str) -> Result
     });
     Ok(())
 }
+
+/// Says where the data of this machine's previous node has been moved.
+pub(super) fn show_put_aside(dir: &std::path::Path) {
+    note(&format!("The old node of this machine can never return. Its data is now in\n{}.", dir.display()));
+}

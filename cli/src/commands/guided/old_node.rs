@@ -9,14 +9,15 @@ use raft_store::identity::ClusterState;
 use rules::member::Member;
 use status::Status;
 
-use super::{keys, talk};
+use super::keys;
 use crate::local::machine::{Machine, NEVER_RETURNS, run};
+use crate::local::prompt;
 
 /// Asks before a node is given up that may still be of use. It is an error if its cluster needs it.
 pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, yes: bool) -> Result<(), ExitError> {
     if machine.has_node() && !is_useless(machine, welcome).await? {
         let question = "This machine has a node of another cluster. It can never return there. Put it aside?";
-        talk::require(question, yes, "the old node stays as it is.").await?;
+        prompt::require(question, yes, "the old node stays as it is.").await?;
     }
     if let Ok(status) = machine.status().await
         && status.nodes.len() > 1
@@ -31,7 +32,7 @@ pub(super) async fn give_up(machine: &Machine, welcome: &Welcome, yes: bool) -> 
             )));
         }
         let question = format!("{name} runs here, and works. It can never return. Put it aside?");
-        talk::require(&question, yes, "the node stays as it is.").await?;
+        prompt::require(&question, yes, "the node stays as it is.").await?;
     }
     Ok(())
 }

@@ -7,8 +7,8 @@ use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use rules::names::{Address, NodeName, PEERS_PORT};
 
-use super::talk;
 use crate::local::network::{address_towards, is_own, is_private, private_addresses};
+use crate::local::prompt;
 
 /// The ports for other nodes, for the baker and for the browser.
 pub(super) const PORTS: [u16; 3] = [PEERS_PORT, 6732, OPS_PORT];
@@ -51,7 +51,7 @@ impl Place {
             (None, all) => {
                 let question =
                     format!("This machine has {}. Which one can the others reach?\nAddress", status::words::and(all));
-                talk::ask(&question, None, "--address IP", async |text| own_address(text)).await
+                prompt::ask(&question, None, "--address IP", async |text| own_address(text)).await
             }
         }
     }

@@ -14,10 +14,10 @@ use status::Status;
 
 use super::baker::other_signer;
 use super::keys::{self, Add};
-use super::talk;
 use crate::commands::cluster::recover::{check_off, read_each};
 use crate::local::machine::{Machine, run};
 use crate::local::output::note;
+use crate::local::prompt;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 use status::words::and;
 
@@ -40,7 +40,7 @@ pub(super) async fn leave(
         "{} do not answer, so this machine signs nothing.\nThey may still sign, if only the network is down. Look at them first.\nIf they can come back, start them. Nothing is lost, and this machine continues.",
         and(silent.map(|node| node.describe()))
     ));
-    if add.yes || talk::is_script() {
+    if add.yes || prompt::is_script() {
         return Err(ExitError::failed(
             "only a person can say that they are lost. Run `quorate setup` in a terminal, without --yes.",
         ));
@@ -64,7 +64,7 @@ pub(super) async fn leave(
     };
     check_lost().await?;
     add.check_rivals(machine, &keys).await?;
-    talk::require("\nAre the others lost for good? This machine can then sign alone.", false, UNCHANGED).await?;
+    prompt::require("\nAre the others lost for good? This machine can then sign alone.", false, UNCHANGED).await?;
     ask_off("them", false).await?;
     check_lost().await?;
     close(machine)?;
@@ -97,7 +97,7 @@ pub(super) async fn ask_off(nodes: &str, yes: bool) -> Result<(), ExitError> {
     let question = format!(
         "\nIf one of {nodes} ever starts again with its old disk, you get slashed.\nAre they off, and will you delete their disks?"
     );
-    talk::require(&question, yes, UNCHANGED).await
+    prompt::require(&question, yes, UNCHANGED).await
 }
 
 /// Refuses while the chain has new signatures of the keys: the old nodes may only be out of reach.

@@ -4,10 +4,10 @@ use node::exit::ExitError;
 use tezos::PublicKey;
 
 use super::baker::Baker;
-use super::talk;
 use crate::commands::args::{authorized_keys, item};
 use crate::local::machine::Machine;
 use crate::local::output::note;
+use crate::local::prompt;
 use crate::local::wallets::Wallet;
 use status::words::and;
 
@@ -25,7 +25,7 @@ pub(super) async fn authorized(
     baker: &Baker,
     (given, yes): (&[Option<PublicKey>], bool),
 ) -> Result<Vec<PublicKey>, ExitError> {
-    let may_ask = !yes && !talk::is_script();
+    let may_ask = !yes && !prompt::is_script();
     let reports = machine.node()?.keys().await?;
     let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
     if let Some(shared) = baker.keys.iter().find(|key| given.is_empty() && reports.is_shared(key.hash)) {
@@ -63,7 +63,7 @@ async fn ask(baker: &Baker) -> Result<Option<PublicKey>, ExitError> {
         key.iter().try_for_each(|key| check(key, baker))?;
         Ok(key)
     };
-    talk::ask("Its public key (edpk...)", None, "--authorized-key PUBLIC_KEY", read).await
+    prompt::ask("Its public key (edpk...)", None, "--authorized-key PUBLIC_KEY", read).await
 }
 
 fn check(key: &PublicKey, baker: &Baker) -> Result<(), ExitError> {

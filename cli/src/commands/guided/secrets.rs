@@ -15,11 +15,11 @@ use zeroize::Zeroizing;
 use super::baker::Baker;
 use super::device::{self, Choice};
 use super::settings;
-use super::talk::{self, remark};
 use crate::commands::key::secret_input::SecretInput;
 use crate::commands::key::secret_text::continues;
 use crate::local::machine::{Machine, run_with};
 use crate::local::output;
+use crate::local::prompt::{self, remark};
 use crate::local::wallets::Wallet;
 
 const IN_DEVICE: &str = "Is the key in a device, such as TezSign or a Ledger, or behind Signatory?";
@@ -81,7 +81,7 @@ impl Secrets {
             match found {
                 Some(Ok(secret)) => import(machine, &secret)?,
                 _ if let Some((question, without)) = &optional
-                    && (talk::is_script() || !talk::agrees(question, false).await?) =>
+                    && (prompt::is_script() || !prompt::agrees(question, false).await?) =>
                 {
                     remark(without);
                     baker.keys.retain(|other| other.hash != hash);
@@ -89,12 +89,12 @@ impl Secrets {
                 Some(Err(error)) if optional.is_none() => {
                     return Err(ExitError::new(error.exit, format!("--secret-key-file: {error}")));
                 }
-                None if talk::is_script() && self.signer.is_some() => {
+                None if prompt::is_script() && self.signer.is_some() => {
                     return Err(ExitError::failed(format!(
                         "that signer does not have {hash}. Unlock it there, and try again."
                     )));
                 }
-                None if talk::is_script() => return Err(talk::missing("--secret-key-file FILE")),
+                None if prompt::is_script() => return Err(prompt::missing("--secret-key-file FILE")),
                 _ if is_only => self.ask(machine, hash, rest, "Its secret key").await?,
                 _ => self.ask(machine, hash, rest, &format!("The secret key of {hash}")).await?,
             }
@@ -116,7 +116,7 @@ impl Secrets {
     ) -> Result<(), ExitError> {
         for wallet in Wallet::here() {
             if let (Some(name), Some(text)) = (wallet.secret_of(key), wallet.text("secret_keys"))
-                && talk::agrees(&format!("{what} is in {}. Use it?", wallet.0.display()), false).await?
+                && prompt::agrees(&format!("{what} is in {}. Use it?", wallet.0.display()), false).await?
             {
                 match self.find(&text, Some(&name), key) {
                     Ok(secret) => return import(machine, &secret),

@@ -18,10 +18,10 @@ use toml::Value;
 use zeroize::Zeroizing;
 
 use super::place::{PORTS, Place, public};
-use super::talk;
 use crate::local::machine::Machine;
 use crate::local::network::{is_own, is_private};
 use crate::local::output::note;
+use crate::local::prompt;
 use crate::local::user::PACKAGE_DIR;
 
 /// Writes the first `node.toml` of a machine, and its password.
@@ -153,7 +153,7 @@ pub(super) fn edit(machine: &Machine, change: impl FnOnce(&str) -> String) -> Re
 /// Sets a field before the first table of `node.toml`, after a question.
 pub(super) async fn set(machine: &Machine, field: &str, value: &str, yes: bool) -> Result<(), ExitError> {
     let question = format!("Change `{field}` in {}?", machine.file.display());
-    talk::require(&question, yes, "nothing was changed.").await?;
+    prompt::require(&question, yes, "nothing was changed.").await?;
     let setting = format!("{field} = {}", Value::from(value));
     let change = |text: &str| {
         let mut lines: Vec<_> = text.split('\n').collect();
@@ -180,7 +180,7 @@ pub(super) async fn follow_address(machine: &Machine, place: &Place, yes: bool) 
     }
     let new =
         Some(place.address(config.octez_node.as_ref()).await?).filter(|new| is_private(*new)).ok_or_else(public)?;
-    if !talk::agrees(&format!("This machine was at {old}, and is at {new} now. Tell the others?"), yes).await? {
+    if !prompt::agrees(&format!("This machine was at {old}, and is at {new} now. Tell the others?"), yes).await? {
         return Ok(false);
     }
     let start = |quote, address| format!("{quote}{}", SocketAddr::new(address, 0).to_string().trim_end_matches('0'));

@@ -13,13 +13,13 @@ use super::baker::{self, Baker};
 use super::device::Choice;
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
-use super::next_steps::{show_baker, show_ready};
+use super::next_steps::{self, show_baker, show_ready};
 use super::place::{self, Place};
-use super::talk;
 use super::{alerts, changes, recover, requests, settings};
 use crate::commands::cluster::recover::{check_new, check_off, read as read_backups};
 use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
 use crate::local::output::note;
+use crate::local::prompt;
 use status::words::and;
 
 #[derive(Debug, clap::Args)]
@@ -119,8 +119,8 @@ impl Setup {
             (add.yes, "--yes"),
         ];
         let missing: Vec<_> = options.iter().filter(|(given, _)| !given).map(|(_, option)| *option).collect();
-        if talk::is_script() && !missing.is_empty() {
-            return Err(talk::missing(&missing.join(" ")));
+        if prompt::is_script() && !missing.is_empty() {
+            return Err(prompt::missing(&missing.join(" ")));
         }
         note(
             "This is the first of three machines that sign for your baker. On the other two,\n\
@@ -193,14 +193,14 @@ impl Setup {
             note(&why_not);
             let next = "nothing was changed. To add this machine to your cluster, run `quorate invite`\n\
                         on a node that works. If all are lost, run in a terminal: quorate setup --backup FILE";
-            if talk::is_script() {
+            if prompt::is_script() {
                 return Err(ExitError::failed(next));
             }
             let question = "Is that cluster gone for good? This machine then begins a new one.";
-            talk::require(question, false, next).await?;
+            prompt::require(question, false, next).await?;
         }
         if let Some(old) = machine.create(&[]).await? {
-            talk::put_aside(&old);
+            next_steps::show_put_aside(&old);
         }
         Ok(())
     }
@@ -217,7 +217,7 @@ impl Setup {
             }
             if machine.is_service() && systemctl("is-enabled quorate").is_err() {
                 let question = "This node is switched off. If its cluster was recovered on other machines,\nboth sign, and you get slashed. Start it?";
-                talk::require(question, self.add.yes, "the node stays off.").await?;
+                prompt::require(question, self.add.yes, "the node stays off.").await?;
             }
         }
         let start = async || {

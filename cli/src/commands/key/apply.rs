@@ -7,10 +7,11 @@ use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
 use tezos::PublicKey;
 
+use super::check;
 use super::silence::{Silence, warn_of_rivals};
-use super::{check, old_signer};
 use crate::keys_file::plan::{self, Step};
 use crate::keys_file::{self, DeclaredKey, warnings};
+use crate::local::old_signer;
 use crate::local::{AdminClient, output, with_node};
 
 #[derive(Debug, clap::Args)]

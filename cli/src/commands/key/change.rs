@@ -18,9 +18,10 @@ use status::words::TWO_BAKERS;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::super::args::PolicyArgs;
+use super::check;
 use super::silence::{Silence, warn_of_rivals};
-use super::{check, old_signer};
 use crate::keys_file::{describe, warnings};
+use crate::local::old_signer;
 use crate::local::{output, with_node};
 
 #[derive(Clone, Debug, clap::Args)]

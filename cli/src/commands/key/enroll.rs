@@ -17,12 +17,12 @@ use super::apply::check_plan;
 use super::change::warn_of_losses;
 use super::check;
 use super::imported::{self, WatermarkSource};
-use super::old_signer::{self, OldSigner};
 use super::shares::EXPERIMENTAL;
 use super::signer_files::now;
 use super::silence::{MARGIN, first_level, warn_of_rivals};
 use crate::keys_file::plan::Step;
 use crate::keys_file::{self, warnings};
+use crate::local::old_signer::{self, OldSigner};
 use crate::local::{AdminClient, output, with_node};
 use crate::migrate;
 

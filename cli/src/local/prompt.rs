@@ -1,7 +1,6 @@
 //! Asks one question at a time, on standard error.
 
 use std::io::{self, IsTerminal as _};
-use std::time::Duration;
 
 use node::exit::{Exit, ExitError};
 use node::input;
@@ -9,22 +8,22 @@ use node::input;
 use crate::local::output::{self, note};
 
 /// Returns whether nobody can answer a question.
-pub(super) fn is_script() -> bool {
+pub(crate) fn is_script() -> bool {
     !io::stdin().is_terminal()
 }
 
 /// Returns the error for a script that lacks these options.
-pub(super) fn missing(options: &str) -> ExitError {
+pub(crate) fn missing(options: &str) -> ExitError {
     ExitError::new(Exit::Config, format!("there is no terminal for questions. Add: {options}"))
 }
 
 /// Prints a remark about an answer.
-pub(super) fn remark(text: &str) {
+pub(crate) fn remark(text: &str) {
     text.lines().for_each(|line| note(&format!("  {line}")));
 }
 
 /// Asks until `check` accepts the answer. A script needs `option` instead.
-pub(super) async fn ask<T>(
+pub(crate) async fn ask<T>(
     question: &str,
     default: Option<String>,
     option: &str,
@@ -50,7 +49,7 @@ pub(super) async fn ask<T>(
 }
 
 /// Asks for yes or no, unless `--yes` has answered.
-pub(super) async fn agrees(question: &str, yes: bool) -> Result<bool, ExitError> {
+pub(crate) async fn agrees(question: &str, yes: bool) -> Result<bool, ExitError> {
     if !yes && is_script() {
         note(question);
     }
@@ -63,19 +62,11 @@ pub(super) async fn agrees(question: &str, yes: bool) -> Result<bool, ExitError>
 }
 
 /// The same, but a no ends the command with this sentence.
-pub(super) async fn require(question: &str, yes: bool, otherwise: &str) -> Result<(), ExitError> {
+pub(crate) async fn require(question: &str, yes: bool, otherwise: &str) -> Result<(), ExitError> {
     agrees(question, yes).await?.then_some(()).ok_or_else(|| ExitError::failed(otherwise))
 }
 
 /// Chooses the words for one, or for several.
-pub(super) const fn number<'a>(count: usize, one: &'a str, several: &'a str) -> &'a str {
+pub(crate) const fn number<'a>(count: usize, one: &'a str, several: &'a str) -> &'a str {
     if count == 1 { one } else { several }
-}
-
-/// How long new nodes may take to become members and get their keys.
-pub(super) const ADDING: Duration = Duration::from_secs(120);
-
-/// Says where the data of an earlier node is.
-pub(super) fn put_aside(dir: &std::path::Path) {
-    note(&format!("The old node of this machine can never return. Its data is now in\n{}.", dir.display()));
 }

@@ -25,7 +25,7 @@ use crate::local::output;
 
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(in crate::commands) enum OldSigner {
+pub(crate) enum OldSigner {
     /// A port. People mix up HTTP and octez-signer's socket protocol, so it is asked in both.
     Port(Url),
     /// `unix:PATH`, the socket protocol on this machine.
@@ -39,7 +39,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// The hash of zeros, whose key no signer has.
-pub(in crate::commands) const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
+pub(crate) const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
 
 impl FromStr for OldSigner {
     type Err = String;
@@ -79,11 +79,7 @@ impl fmt::Display for OldSigner {
 
 /// Checks that none of these signers has one of the keys, nor one that runs on this machine or has a usual port there.
 /// Those that this node asks may run, unless they are open to others.
-pub(in crate::commands) async fn check_off(
-    named: &[OldSigner],
-    keys: &[PublicKeyHash],
-    now: &KeyReports,
-) -> Result<(), ExitError> {
+pub(crate) async fn check_off(named: &[OldSigner], keys: &[PublicKeyHash], now: &KeyReports) -> Result<(), ExitError> {
     let ports = SignerAddress::USUAL_PORTS;
     let usual = ports.iter().flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
     // A signer for a baker on another machine may not listen on loopback.
