@@ -45,6 +45,11 @@ pub struct Facts {
     pub old_nodes: Vec<OldNode>,
     /// For each key that another cluster says it has, one node of that cluster. The first one weighs most.
     pub rivals: Vec<Rival>,
+    /// The address of a node that claims that the cluster has carried on without this one. The claim is not authenticated,
+    /// and is only reported while this node has no quorum.
+    pub removal_reported_by: Option<Address>,
+    /// Whether this node's address differs from the one at which it joined the cluster.
+    pub address_changed: bool,
     /// Whether nodes still connect, or check a key that was just enrolled. A moment later, the status may look better.
     pub settling: bool,
     /// The members of a new cluster that this node waits for. `quorate cluster bootstrap` must run on each.

@@ -51,6 +51,7 @@ labels! {
         Denounced = "denounced",
         OldNode = "old_node",
         NoCluster = "no_cluster",
+        Removed = "removed",
         Starting = "starting",
         Stopping = "stopping",
         NewAddress = "new_address",

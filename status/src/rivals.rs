@@ -94,8 +94,8 @@ impl Rival {
                 "To keep that cluster, run `quorate invite` there. To keep this one, switch that one off permanently",
             ),
             Verdict::Wait => (
-                format!("the node at {at} signs with {key} apart from this cluster"),
-                "Nothing is signed here until you switch it off",
+                format!("the node at {at} is part of a separate quorum that has {key} enabled"),
+                "Nothing is signed here until you switch it off, even if it only votes or its device is unplugged",
             ),
             Verdict::Close => (
                 format!("the old node at {at} has stopped, and its levels of {key} are not closed here yet"),
@@ -179,8 +179,10 @@ impl OldNode {
                 .next("It signs too and you get slashed, unless you switch it off now."),
             None => problem(format!("may return at {address}, and is looked for there")).run(
                 match self.has_no_order {
-                    true => "Keep it off: with only shared keys or devices, this cluster cannot stop it. Erase its disk, then run",
-                    false => "Let it reach this cluster, which stops it permanently. If its disk is destroyed, run",
+                    true => "Keep it off even if its device is unplugged, because old nodes that return can halt signing here.\n\
+                             With only shared keys or devices, this cluster cannot stop it. Erase its disk, then run",
+                    false => "Keep it off: it can double sign unless it reaches this cluster, which then stops it permanently.\n\
+                              Once its disk is erased or destroyed, or its machine has joined this cluster, run",
                 },
                 format!("quorate cluster forget {}", shell(&**address)),
             ),

@@ -159,10 +159,7 @@ impl WatermarkExport {
 impl Admin {
     /// Exports the state of this node, if it is in a cluster.
     pub(super) fn export(&self, confirmed: bool) -> Option<WatermarkExport> {
-        let mut export = WatermarkExport::of_cluster(&self.cluster, confirmed)?;
-        if let Some(own) = export.voters.get_mut(&export.node) {
-            own.address.clone_from(&self.config.peers_address);
-        }
+        let export = WatermarkExport::of_cluster(&self.cluster, confirmed)?;
         Some(export.with_shared(&self.keyring.records()))
     }
 }

@@ -83,7 +83,10 @@ fn padded(mut numbered: NumberedHello) -> Result<Vec<u8>, CodecError> {
 impl Inner {
     async fn exchange(&self, raft_node: &RaftNode, id: u64, member: &Member) {
         let mut first_error = None;
-        for address in self.peers.possible_addresses(id, member) {
+        let announced = self.address_to_confirm_removal(member.fingerprint);
+        let mut addresses = self.peers.possible_addresses(id, member);
+        addresses.extend(announced.filter(|address| !addresses.contains(address)));
+        for address in addresses {
             let started = Instant::now();
             let fingerprint = member.fingerprint;
             let member = Member { address, fingerprint };

@@ -307,7 +307,8 @@ impl Inner {
 
     fn leave(&self) -> ExitError {
         self.retire(ClusterState::Removed);
-        let what = "this node was removed from its cluster; leave it stopped";
+        let what =
+            "this node was removed from its cluster; leave it stopped, and run `quorate erase` to delete its keys";
         ExitError::new(Exit::Identity, what)
     }
 

@@ -144,6 +144,8 @@ impl Cluster {
             let what = format!("the times in the configuration do not fit together: {error}");
             ExitError::new(Exit::Config, what)
         })?;
+        // With this, the records have every node's current address, even when they are read from a stopped node's disk.
+        inner.data_dir.peer_records().set_address(binding.me, &inner.address);
         let auditor = Auditor::new(binding.me, inner.audit.clone());
         let (log, machine) = run_blocking(|| {
             let log = inner.data_dir.open_store(&auditor)?;

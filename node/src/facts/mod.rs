@@ -93,6 +93,7 @@ impl Observer {
         let signs_no_order =
             |key| shared_keys.contains(&key) || nodes.iter().any(|node| node.device_keys.contains(&key));
         let old_nodes = self.old_nodes(enrolled.keys().copied().any(signs_no_order) && enabled().all(signs_no_order));
+        let as_joined = view.me.and_then(|me| view.members.get(&me));
         Facts {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: view.cluster.map(hex::encode),
@@ -108,6 +109,8 @@ impl Observer {
             old_nodes,
             // Its members call a joining node before it knows them.
             rivals: if joining { Vec::new() } else { self.cluster.rivals() },
+            removal_reported_by: self.cluster.removal_reported_by(),
+            address_changed: as_joined.is_some_and(|member| member.address != self.config.peers_address),
             settling: is_connecting || is_reporting,
             bootstrap_on: self.bootstrap_on(&view),
             not_watched: self.not_watched(&view),
@@ -144,11 +147,7 @@ impl Observer {
             name: self
                 .name_of(&facts.note, member.fingerprint)
                 .map_or_else(|| format!("n{id}"), |name| name.to_string()),
-            address: match hello.filter(|hello| hello.address.is_specific()) {
-                Some(hello) => hello.address.clone(),
-                None if own => self.config.peers_address.clone(),
-                None => member.address.clone(),
-            },
+            address: self.address_of(id, member),
             fingerprint: member.fingerprint,
             role: match is_heard {
                 true if view.leader == Some(id) => Role::Leader,
@@ -180,6 +179,10 @@ impl Observer {
         }
     }
 
+    fn address_of(&self, id: u64, member: &Member) -> Address {
+        self.cluster.data_dir().peer_records().present(id, member).address
+    }
+
     /// Returns whether this node has just started, and not all others have accepted it yet.
     fn is_connecting(&self, view: &View) -> bool {
         let times = &self.config.times;
@@ -200,7 +203,12 @@ impl Observer {
         let is_new = view.leader.is_none() && view.applied.is_none();
         let is_missing =
             |id: &u64| *id != binding.me && view.peers.get(id).and_then(PeerState::trusted_hello).is_none();
-        binding.members.iter().filter(|(id, _)| is_new && is_missing(id)).map(|(_, it)| it.address.clone()).collect()
+        binding
+            .members
+            .iter()
+            .filter(|(id, _)| is_new && is_missing(id))
+            .map(|(id, member)| self.address_of(*id, member))
+            .collect()
     }
 }
 

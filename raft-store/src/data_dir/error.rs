@@ -42,7 +42,7 @@ pub enum DataDirError {
     UnsuitableFilesystem { path: PathBuf, reason: String },
     /// The node was removed from its cluster.
     #[error(
-        "{0}: this node was removed from its cluster and cannot return; leave it stopped, \
+        "{0}: this node was removed from its cluster and cannot return; delete it with `quorate erase`, \
          or {CREATE_AGAIN}"
     )]
     RemovedFromCluster(PathBuf),

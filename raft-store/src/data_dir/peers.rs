@@ -34,7 +34,10 @@ impl PeerRecords {
         self.0.lock().get(&peer)?.address.as_ref()?.parse().ok()
     }
 
-    /// Returns a member with its last address.
+    /// Returns a member with its current address. The member can also be this node.
+    ///
+    /// **Invariant:** every address that is shown or exported comes from here. The Raft membership only has the address
+    /// at which a node first joined.
     pub fn present(&self, peer: u64, member: &Member) -> Member {
         Member {
             address: self.address(peer).unwrap_or_else(|| member.address.clone()),

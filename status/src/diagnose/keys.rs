@@ -169,7 +169,7 @@ fn refused(facts: &Facts, unsigned: &Unsigned) -> Option<Problem> {
         .next(match facts.shared_keys.contains(asked) {
             true => format!(
                 "It came from {}. This key is shared, so a hacked node could now sign both. Stop the second baker, or \
-                 find out why yours has lost its files; see \"A conflict\" in shared-key.md.",
+                 find out why yours has lost its files; see \"After a conflict\" in shared-key.md.",
                 last.sender
             ),
             false => format!(

@@ -15,6 +15,8 @@ pub use nodes::unknown_to;
 
 use std::collections::BTreeSet;
 
+use rules::names::Address;
+
 use crate::words::{allow_peer, and, capital, duration};
 use crate::{Code, Cost, Facts, KeyFacts, Problem, Rival, Verdict};
 
@@ -26,6 +28,10 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     if facts.me.is_none() {
         let faults = facts.faults.iter().map(|fault| settings::fault(fault, &["this node"]));
         return [outside(facts)].into_iter().chain(faults).collect();
+    }
+    if let Some(reporter) = &facts.removal_reported_by {
+        // Any other advice would treat the working cluster as a competitor, or as lost.
+        return vec![removed(facts, reporter)];
     }
     if rival_instead(facts).is_some() {
         // Any other advice would keep this cluster going.
@@ -65,6 +71,16 @@ fn rival_instead(facts: &Facts) -> Option<&Rival> {
 fn rival(rival: &Rival, cost: Cost) -> Problem {
     let (what, next) = rival.words();
     Problem::new(Code::Rival, cost, capital(&what)).next(format!("{next}.")).about(rival.key)
+}
+
+fn removed(facts: &Facts, reporter: &Address) -> Problem {
+    let name = facts.own_name();
+    let what = format!("{name} has no quorum, and the node at {} reports that {name} was removed", reporter.short());
+    Problem::new(Code::Removed, Cost::Now, what).run(
+        "This node cannot verify the report. If that machine is not yours, block it and check again.\n\
+         Otherwise, run `quorate cluster status` there. If this node is no longer listed, run here",
+        "quorate erase",
+    )
 }
 
 fn outside(facts: &Facts) -> Problem {

@@ -78,12 +78,20 @@ fn alone(facts: &Facts) -> Problem {
     }
     let what =
         format!("{} reaches no majority: {} are missing", facts.own_name(), and(silent.iter().map(|it| it.describe())));
-    Problem::new(Code::NoMajority, Cost::Now, what).run(
-        "Look at them first, because they may still sign. Start those that are off, and check the network.\n\
-         If this cluster was recovered on other machines, switch this node off: both would sign, and you would get slashed.\n\
-         If they are lost for good, run here",
-        "quorate setup",
-    )
+    let problem = Problem::new(Code::NoMajority, Cost::Now, what);
+
+    // The remedies go from the safest to the most dangerous. A recovery is never offered as the command to copy.
+    let other_causes = "\
+        Look at them first, because they may still sign. Start those that are off, and check the network.\n\
+        If this node was replaced, or its cluster was recovered elsewhere, switch this node off and erase it.\n\
+        Only if the others are lost for good, use `quorate recover` here, as the last resort.";
+    if !facts.address_changed {
+        return problem.next(other_causes);
+    }
+    problem.next(format!(
+        "This node has changed its address. If the others have too, run `quorate setup` on each node, and it asks\n\
+         where they are now. In a script, follow it with `quorate cluster address NAME ADDRESS`.\n{other_causes}"
+    ))
 }
 
 fn moved(node: &NodeReport, cost: Cost) -> Option<Problem> {

@@ -82,6 +82,16 @@ pub(crate) const SITUATIONS: &[Situation] = &[
         dead(it, 3);
         silent(it, 600)
     }),
+    ("all addresses changed", |facts| {
+        dead(facts, 1);
+        dead(facts, 3);
+        facts.address_changed = true;
+    }),
+    ("replaced node returns", |facts| {
+        dead(facts, 1);
+        dead(facts, 3);
+        facts.removal_reported_by = "10.0.0.4:7101".parse().ok();
+    }),
     ("reinstalled node", |it| dead(it, 3).silence = Some(Silence::OtherNode)),
     ("new node that never came", |it| {
         let node = dead(it, 3);

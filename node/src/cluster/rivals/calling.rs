@@ -147,13 +147,8 @@ impl Inner {
     /// Returns a card that only names the cluster and its members.
     pub(super) fn bare_card(&self) -> Card {
         let view = self.view.borrow();
-        let members = view.members.iter().map(|(id, member)| {
-            let mut member = self.data_dir.peer_records().present(*id, member);
-            if view.me == Some(*id) {
-                member.address.clone_from(&self.address);
-            }
-            (*id, member)
-        });
+        let records = self.data_dir.peer_records();
+        let members = view.members.iter().map(|(id, member)| (*id, records.present(*id, member)));
         Card { cluster: view.cluster, address: self.address.clone(), members: members.collect(), ..Card::default() }
     }
 

@@ -10,6 +10,7 @@ mod calling;
 mod card;
 mod earlier;
 mod memory;
+mod removal;
 mod report;
 mod rule;
 mod stopping;

@@ -64,7 +64,13 @@ impl Cluster {
         };
         let before = seen.insert(rival.verdict, Instant::now());
         if before.is_none_or(|at| at.elapsed() > QUIET_TIME) {
-            tracing::error!("{rival}");
+            match self.removal_reported_by() {
+                // The usual advice would be to switch off a healthy node.
+                Some(reporter) => {
+                    tracing::error!(%reporter, "this node has reportedly been removed; run `quorate check`")
+                }
+                None => tracing::error!("{rival}"),
+            }
         }
     }
 }

@@ -1,0 +1,107 @@
+//! Lets a node that was replaced while it was off find out about it.
+//!
+//! Normally a peer says so in its reply to the first hello. But the peers may have moved or been replaced since, and then
+//! all that reaches this node are the announcements that a cluster sends to the addresses of its removed nodes.
+//!
+//! **Invariant:** an announcement never stops a node. Only the reply of a peer with a pinned key does.
+
+use std::sync::Arc;
+
+use rules::member::Fingerprint;
+use rules::names::Address;
+use rules::state::NodeStatus;
+
+use super::card::Card;
+use super::rule::Side;
+use crate::cluster::{Cluster, Inner};
+
+impl Inner {
+    /// Returns the current address of a known peer that has announced a membership without this node. A hello sent there
+    /// gets an authenticated answer to whether this node was removed.
+    pub(in crate::cluster) fn address_to_confirm_removal(&self, peer: Fingerprint) -> Option<Address> {
+        let announcement = Arc::clone(&self.rivals.cards.lock().get(&peer)?.met);
+        let card = &announcement.card;
+        if !self.with_side(|side| omits_this_node(side, card)) {
+            return None;
+        }
+
+        // TLS has authenticated the sender, so its word on its own address is as good as in a hello.
+        let sender = card.members.values().find(|member| member.fingerprint == peer)?;
+        Some(sender.address.clone())
+    }
+}
+
+impl Cluster {
+    /// Returns the address of a node that claims that this node was removed, unless this node has a quorum.
+    pub(crate) fn removal_reported_by(&self) -> Option<Address> {
+        let inner = &self.0;
+        let reporter = inner.with_cards(|side, announcements| {
+            let cards = announcements.iter().map(|announcement| &announcement.card);
+            cards.filter(|card| claims_removal(side, card)).map(|card| card.address.clone()).min()
+        })?;
+
+        let view = inner.view.borrow();
+        let has_quorum = view.responding_voters(&inner.times).count() > view.voters.len() / 2;
+        (!has_quorum).then_some(reporter)
+    }
+}
+
+fn omits_this_node(side: &Side<'_>, card: &Card) -> bool {
+    card.cluster == side.cluster && card.members.values().all(|member| member.fingerprint != side.me)
+}
+
+/// Returns whether an announcement describes a later membership of this cluster that works without this node.
+fn claims_removal(side: &Side<'_>, card: &Card) -> bool {
+    let Some((own_id, own)) = side.state.nodes.iter().find(|(_, node)| node.member.fingerprint == side.me) else {
+        return false;
+    };
+
+    // Node ids only grow, which tells a later membership from one that was restored from before this node joined.
+    let is_later = own.status != NodeStatus::Joining && card.members.keys().any(|id| id > own_id);
+    is_later && omits_this_node(side, card) && !card.majority.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use rules::member::Member;
+    use rules::state::{NodeRecord, State};
+
+    use super::*;
+
+    const CLUSTER: Option<[u8; 16]> = Some([7; 16]);
+
+    fn member(id: u8) -> Member {
+        Member { address: format!("10.0.0.{id}:7101").parse().unwrap(), fingerprint: Fingerprint([id; 32]) }
+    }
+
+    fn announcement(ids: [u8; 3]) -> Card {
+        Card {
+            cluster: CLUSTER,
+            members: ids.map(|id| (id.into(), member(id))).into(),
+            majority: ids.map(|id| member(id).fingerprint).into(),
+            ..Card::default()
+        }
+    }
+
+    fn claims_removal_of_node_4(status: NodeStatus, card: &Card) -> bool {
+        let me = member(4).fingerprint;
+        let state = State { nodes: [(4, NodeRecord { member: member(4), status })].into(), ..State::default() };
+        claims_removal(&Side { cluster: CLUSTER, state: &state, me, members: [me].into(), trusted: [me].into() }, card)
+    }
+
+    #[test]
+    fn only_a_later_working_membership_of_the_same_cluster_claims_a_removal() {
+        let later = announcement([5, 6, 7]);
+        assert!(claims_removal_of_node_4(NodeStatus::Voter, &later));
+        assert!(!claims_removal_of_node_4(NodeStatus::Joining, &later));
+
+        for (case, card) in [
+            ("still a member", announcement([4, 5, 6])),
+            ("earlier membership", announcement([1, 2, 3])),
+            ("another cluster", Card { cluster: Some([8; 16]), ..later.clone() }),
+            ("no quorum", Card { majority: [].into(), ..later }),
+        ] {
+            assert!(!claims_removal_of_node_4(NodeStatus::Voter, &card), "{case}");
+        }
+    }
+}
