@@ -1,6 +1,7 @@
 //! The program `quorate`: its command line, and the operator's tools. The signer itself is the crate `node`,
 //! which imports nothing from here.
 
+mod activation;
 pub mod commands;
 pub mod dev;
 pub mod keys_file;

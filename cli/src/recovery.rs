@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hex::FromHex as _;
-use node::admin::{ExportedKey, WatermarkExport};
+use node::admin::{ExportedKey, KeyReports, WatermarkExport};
 use node::exit::{Exit, ExitError};
 use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
@@ -23,7 +23,7 @@ use tezos::{ChainId, Level, PublicKeyHash};
 use crate::migrate;
 
 /// What is known of the old cluster.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct OldCluster {
     /// Its id, in hexadecimal.
     pub(crate) id: String,
@@ -34,7 +34,7 @@ pub struct OldCluster {
     /// The nodes that may return and sign, by cluster: its own, and those that it knew of.
     pub lost: BTreeMap<[u8; 16], LostCluster>,
     /// The voters whose disks survived.
-    pub(crate) disks: BTreeSet<u64>,
+    disks: BTreeSet<u64>,
     /// The newest policy of each key.
     pub(crate) keys: BTreeMap<PublicKeyHash, ExportedKey>,
     /// The highest level that each key may have signed on each chain.
@@ -143,6 +143,26 @@ impl OldCluster {
     pub(crate) fn enabled(&self) -> Vec<PublicKeyHash> {
         let enabled = self.keys.iter().filter(|(_, key)| key.enrolled.enabled);
         enabled.map(|(hash, _)| *hash).collect()
+    }
+
+    /// Returns the keys that were enabled in the old cluster, and aren't yet in the new one.
+    pub(crate) fn keys_to_activate(&self, new_cluster: &KeyReports) -> Vec<PublicKeyHash> {
+        let mut keys = self.enabled();
+        keys.retain(|key| new_cluster.enrolled(*key).is_none_or(|enrolled| !enrolled.enabled));
+        keys
+    }
+
+    /// Checks that too few disks have survived to simply restart the old cluster.
+    pub(crate) fn check_quorum_lost(&self) -> Result<(), ExitError> {
+        let disks = self.disks.len();
+        let voters = self.voters.len();
+        if disks > voters / 2 {
+            return Err(ExitError::failed(format!(
+                "{disks} of {voters} old disks are available, so nothing is lost; start these nodes, and \
+                 replace the others with `quorate cluster replace`"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the keys that were enabled and shared.

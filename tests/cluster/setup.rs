@@ -5,6 +5,8 @@ mod devices;
 mod drill;
 mod input;
 mod later;
+mod no_quorum;
+mod preflight;
 mod second_cluster;
 mod shared_key;
 mod site;
@@ -48,7 +50,7 @@ const REQUESTS: &str = "
 const ENROLL: &str = "
     If another signer uses this key, you get slashed. Is the old one off for good,
     also after a reboot? (yes/no): «yes»
-    This machine signs from level 8012371, in about 3 minutes.";
+    ... This machine signs from level 8012371, in about 3 minutes.";
 
 const INVITE: &str = "
     Two more machines keep you baking if this one fails. Install Quorate on both,
@@ -63,6 +65,7 @@ const BOTH: &str = "
 
 const READY: &str = "
     All three machines are ready, and sign from level 8012371.
+    ... No alert is set up, ... --heartbeat-url URL
     1 of 3 nodes may fail now
     Now connect your baker. On its machine, as root:
         quorate connect 10.0.0.1";
@@ -270,7 +273,7 @@ fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
         let join = site.run(machine, &setup.line()).play("n1 signs with an HSM. Its PIN stays there.");
         join.play(&hsm(machine)).ends(0, "This machine is ...");
     }
-    setup.play(BOTH).ends(0, "«yes» All three ... 1 of 3 nodes may fail now ...");
+    setup.play(BOTH).ends(0, "«yes» All three ... --heartbeat-url URL 1 of 3 nodes may fail now ...");
     assert_eq!(site.key_files(2), 0);
 
     site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": locked } }));

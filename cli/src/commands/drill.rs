@@ -96,6 +96,11 @@ impl Drill {
             return Err(ExitError::failed(format!("{name} is awake, but has not caught up. Run: quorate check")));
         }
         output::line(&format!("{name} has passed. {}", back.summary()));
+
+        let problems = back.problems();
+        if !problems.is_empty() {
+            note(&format!("\n{}", numbered(&problems).trim_end()));
+        }
         Ok(())
     }
 }

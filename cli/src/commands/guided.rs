@@ -1,12 +1,12 @@
-//! The commands that ask questions: `setup`, `invite`, `join`, `erase`, `key add` and `key send`.
+//! The commands that ask questions: `setup`, `recover`, `invite`, `join`, `erase`, `key add` and `key send`.
 //!
-//! They run the other commands of this program for each step, so all their checks apply. They store no progress: each
-//! run looks at what is there, and continues with what is missing.
+//! They are safe to interrupt and run again, because each run inspects the machine and continues with what is missing.
 
 mod alerts;
 mod baker;
 mod changes;
 mod device;
+mod enrollment;
 pub(super) mod erase;
 pub(super) mod invite;
 pub(super) mod join;
@@ -14,7 +14,10 @@ pub(super) mod keys;
 mod next_steps;
 mod old_node;
 mod place;
+mod reconnect;
 mod recover;
+pub(super) mod recover_command;
+mod recovery_files;
 mod requests;
 mod secrets;
 mod settings;

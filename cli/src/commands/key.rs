@@ -32,7 +32,7 @@ use tezos::PublicKeyHash;
 
 use super::ExitError;
 use super::args::Json;
-use super::guided::{invite, keys};
+use super::guided::keys;
 use crate::local::machine::Machine;
 use crate::local::{output, with_node};
 
@@ -105,10 +105,7 @@ impl Command {
         harden()?;
         match self {
             Self::Add(args) => Machine::with(file, async |machine| args.run(machine).await),
-            Self::Send { yes } => Machine::with(file, async |machine| {
-                keys::send(machine, &[], yes).await?;
-                invite::show_summary(machine).await
-            }),
+            Self::Send { yes } => Machine::with(file, async |machine| keys::send_and_report(machine, yes).await),
             Self::Generate(args) => args.run(file),
             Self::Split(args) => args.run(),
             Self::Import(args) => args.run(file),

@@ -32,7 +32,7 @@ use node::keys::shared_keys::SharedKeys;
 use node::run::audit::AuditFile;
 use node::{input, keys, run};
 
-use self::guided::{erase, invite, join, setup};
+use self::guided::{erase, invite, join, recover_command, setup};
 use crate::dev;
 use crate::local::machine::{EXIT_CODE, Machine};
 use crate::local::{output, user};
@@ -57,7 +57,10 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Set up the first machine, one question at a time. Run it again to continue
+    /// Set up the first node, resume an interrupted setup, or change a node's address or settings
+    ///
+    /// On a node without a quorum, this helps you find the cause. If the other nodes are lost for good, it offers the
+    /// same disaster recovery as `quorate recover`.
     Setup(Box<setup::Setup>),
     /// Set up another machine, with the line that `setup` or `invite` has printed
     Join(join::Join),
@@ -70,6 +73,12 @@ enum Command {
     /// Look for problems, and say what to type
     #[command(alias = "doctor")]
     Check(check::Check),
+    /// Start a new cluster after most or all nodes are lost for good
+    ///
+    /// Recovery is the last resort: if the old nodes or another signer are still running, you can double sign. Run
+    /// `quorate check` first to rule out other causes. Then run this command on the surviving node, or with `--backup`
+    /// on one new machine if none has survived.
+    Recover(Box<recover_command::Recover>),
     /// Delete a node that was removed or signs with no key, and its secret keys
     Erase(erase::Erase),
     /// Run a three-node test cluster on this machine and show what it does
@@ -133,6 +142,7 @@ pub fn main() -> ExitCode {
     let is_guided = matches!(
         cli.command,
         Command::Setup(_)
+            | Command::Recover(_)
             | Command::Join(_)
             | Command::Invite(_)
             | Command::Connect(_)
@@ -141,6 +151,7 @@ pub fn main() -> ExitCode {
     );
     let done = match cli.command {
         Command::Setup(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
+        Command::Recover(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Join(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Invite(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),
         Command::Connect(args) => Machine::with(&cli.config, async |machine| args.run(machine).await),

@@ -6,11 +6,12 @@ pub mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use node::admin::KeyReports;
 use node::input;
 use rules::command::{Edit, Enrollment};
 use rules::state::{Chains, KeyRole, SignatureMode};
 use serde::Deserialize;
-use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey};
+use tezos::{Ballot, ChainId, Kind, Level, OperationName, PublicKey, PublicKeyHash};
 
 use crate::migrate::{all, highest};
 
@@ -73,6 +74,15 @@ pub fn parse(text: &str) -> Result<Vec<DeclaredKey>, String> {
 /// default.
 pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enrollment {
     Enrollment { generation: 0, public_key, policy: policy.of_new_key(chains), imports: Vec::new() }
+}
+
+/// Fills in the settings whose defaults differ for a threshold key.
+pub(crate) fn add_threshold_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyReports) {
+    if reports.is_shared(key) {
+        policy.role.get_or_insert(KeyRole::Consensus);
+        policy.signatures.get_or_insert(SignatureMode::Deterministic);
+        policy.authorized_keys.get_or_insert_with(|| reports.bakers_of(key).to_vec());
+    }
 }
 
 fn check(raw: RawKey) -> Result<DeclaredKey, String> {

@@ -6,7 +6,6 @@
 use node::admin::KeyReports;
 use rules::command::{Action, ApplyOutcome, Edit, Enrollment, FORMAT, LimitedItem, OperatorCommand, Proposal, Refusal};
 use rules::state::{KEYS_MAX, State};
-use tezos::PublicKeyHash;
 
 use super::{DeclaredKey, describe};
 use crate::migrate::all;
@@ -24,17 +23,6 @@ impl Step {
     /// Creates the step that enrolls a key.
     pub fn enroll(enrollment: Enrollment) -> Self {
         Self { description: describe::enrollment(&enrollment), command: OperatorCommand::Enroll(Box::new(enrollment)) }
-    }
-
-    /// Returns the key that may sign after this step, and not before.
-    pub fn enables(&self) -> Option<PublicKeyHash> {
-        if let OperatorCommand::Enroll(enrollment) = &self.command {
-            return Some(enrollment.public_key.hash());
-        }
-        if let OperatorCommand::Enable { key, .. } = &self.command {
-            return Some(*key);
-        }
-        None
     }
 }
 

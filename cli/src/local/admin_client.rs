@@ -92,8 +92,17 @@ impl AdminClient {
         self.send(self.http.get(url("/watermarks"))).await
     }
 
-    /// Commits a command. A refusal is an error.
+    /// Commits a command that doesn't activate a key. A refusal is an error.
+    #[expect(clippy::disallowed_methods, reason = "activations are rejected first")]
     pub async fn propose(&self, command: OperatorCommand) -> Result<Committed, ExitError> {
+        if let Some(key) = activated_key(&command) {
+            return Err(ExitError::failed(format!("{key} has not passed the preflight check; run the command again")));
+        }
+        self.propose_unchecked(command).await
+    }
+
+    /// Commits any command. Clippy reserves this method for the preflight check's `Clearance`.
+    pub(crate) async fn propose_unchecked(&self, command: OperatorCommand) -> Result<Committed, ExitError> {
         self.post("/commands", &command).await
     }
 
@@ -197,6 +206,17 @@ impl AdminClient {
             root_cause(error)
         ))
     }
+}
+
+/// Returns the key that a command enrolls or enables.
+pub(crate) fn activated_key(command: &OperatorCommand) -> Option<PublicKeyHash> {
+    if let OperatorCommand::Enroll(enrollment) = command {
+        return Some(enrollment.public_key.hash());
+    }
+    if let OperatorCommand::Enable { key, .. } = command {
+        return Some(*key);
+    }
+    None
 }
 
 /// HTTP needs a host, but the socket is the address.

@@ -18,6 +18,7 @@ use node::config::Config;
 use node::exit::ExitError;
 
 pub use admin_client::AdminClient;
+pub(crate) use admin_client::activated_key;
 
 /// Runs `work` with a client of the node's admin socket.
 pub(crate) fn with_node<T>(

@@ -1,7 +1,8 @@
-//! Checks that no old signer answers with a key. Two signers with one key can sign two blocks.
+//! Looks for other signers that serve a key, because two signers with the same key can double sign.
 
 use std::fmt;
 use std::io::ErrorKind;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,7 +10,6 @@ use std::time::Duration;
 use http_body_util::{BodyExt as _, Limited};
 use node::admin::KeyReports;
 use node::config::SignerAddress;
-use node::exit::ExitError;
 use node::keys::device::listeners::{Listener, open_to_others};
 use node::keys::device::{WireError, ask_public_key};
 use node::{http_client, input};
@@ -21,7 +21,6 @@ use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::time::timeout;
 
 use crate::local::octez::Program;
-use crate::local::output;
 
 /// The address of a signer.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -77,48 +76,97 @@ impl fmt::Display for OldSigner {
     }
 }
 
-/// Checks that none of these signers has one of the keys, nor one that runs on this machine or has a usual port there.
-/// Those that this node asks may run, unless they are open to others.
-pub(crate) async fn check_off(named: &[OldSigner], keys: &[PublicKeyHash], now: &KeyReports) -> Result<(), ExitError> {
-    let ports = SignerAddress::USUAL_PORTS;
-    let usual = ports.iter().flat_map(|port| ["127.0.0.1", "[::1]"].map(|host| format!("{host}:{port}")));
-    // A signer for a baker on another machine may not listen on loopback.
-    let bound = Listener::all().into_iter().map(|it| it.address);
-    let bound = bound.filter(|it| ports.contains(&it.port()) && !it.ip().is_loopback() && !it.ip().is_unspecified());
-    let mut running = Program::all();
-    running.retain(|it| !it.is_baker && it.pid.is_some() && !it.is_one_of(&now.signers));
-    if let Some((what, next)) = now.signers.iter().filter(|_| !keys.is_empty()).find_map(open_to_others) {
-        return Err(ExitError::failed(format!("{what}. {next}\nnothing was changed")));
+/// The result of a search for old signers. Each finding says what is wrong and how to fix it.
+#[derive(Debug, Default)]
+pub(crate) struct Scan {
+    /// Signers that serve one of the keys to others, and named signers for which that can't be ruled out.
+    pub(crate) dangers: Vec<String>,
+    /// Listeners that could be signers, but don't report any of the keys.
+    pub(crate) doubts: Vec<String>,
+}
+
+/// What was found at one address.
+enum Probe {
+    /// Nothing, or this cluster.
+    Harmless,
+    HasKey(PublicKeyHash),
+    LacksKeys,
+}
+
+/// Requests the public keys from the `named` signers, the signer processes on this machine, and the usual signer ports.
+/// The signers that the local node itself uses are allowed, as long as nobody else can reach them.
+pub(crate) async fn scan(
+    named: &[OldSigner],
+    keys: &[PublicKeyHash],
+    reports: &KeyReports,
+    own_listener: SocketAddr,
+) -> Scan {
+    let mut scan = Scan::default();
+    if keys.is_empty() {
+        return scan;
     }
-    let at = |program: &Program| program.address()?.parse::<OldSigner>().ok();
-    let usual = usual.chain(bound.map(|address| address.to_string())).filter_map(|address| address.parse().ok());
-    let usual = running.iter().filter_map(at).chain(usual);
-    let others: Vec<OldSigner> = usual.filter(|signer| !named.contains(signer)).collect();
-    for signer in named.iter().chain(&others).filter(|_| !keys.is_empty()) {
-        let what = match signer.find(keys, now).await {
-            Ok(None) => continue,
-            Ok(Some(key)) => format!(
-                "another signer at {signer} still answers with {key}, and two signers with one key can sign two \
-                 blocks. Stop it permanently{}, then try again",
-                running
-                    .iter()
-                    .find(|it| at(it).is_some_and(|it| it.is_like(signer)))
-                    .map(|it| format!(" with `{}`", it.stop().text()))
-                    .unwrap_or_default()
-            ),
-            // Any program may use one of the usual ports.
-            Err(why) if !named.contains(signer) => {
-                output::note(&format!("warning: {signer} {why}; if that is your old signer, stop it"));
-                continue;
+    let exposed = reports.signers.iter().filter_map(open_to_others);
+    scan.dangers.extend(exposed.map(|(problem, fix)| format!("{problem}. {fix}")));
+
+    let processes = signer_processes(reports);
+    let mut candidates = named.to_vec();
+    for signer in processes.iter().map(|(signer, _)| signer.clone()).chain(usual_addresses(own_listener)) {
+        if !candidates.contains(&signer) {
+            candidates.push(signer);
+        }
+    }
+
+    for signer in &candidates {
+        match signer.probe(keys, reports).await {
+            Ok(Probe::Harmless) => {}
+            Ok(Probe::HasKey(key)) => {
+                let process = processes.iter().find(|(address, _)| address.is_like(signer));
+                let how = process.map(|(_, program)| format!(" with `{}`", program.stop().text())).unwrap_or_default();
+                scan.dangers.push(format!(
+                    "another signer at {signer} still answers with {key}, and two signers with one key can sign two \
+                     blocks. Stop it permanently{how}, then try again"
+                ));
             }
-            Err(why) => format!(
-                "cannot tell whether the old signer is off: {signer} {why}. Correct the address, or stop that signer. If \
-                 you are sure that it is off, leave out `--old-signer`"
-            ),
-        };
-        return Err(ExitError::failed(format!("{what}\nnothing was changed")));
+            Ok(Probe::LacksKeys) => scan.doubts.push(format!(
+                "something listens at {signer}, without the key. If that is a signer whose device is unplugged, stop it"
+            )),
+            Err(reason) if named.contains(signer) => scan.dangers.push(format!(
+                "cannot tell whether the old signer is off: {signer} {reason}. Correct the address, or stop that \
+                 signer. If you are sure that it is off, leave out `--old-signer`"
+            )),
+            Err(reason) => scan.doubts.push(format!("{signer} {reason}; if that is your old signer, stop it")),
+        }
     }
-    Ok(())
+    scan
+}
+
+/// Returns the running signers that the local node doesn't use, with the addresses on their command lines.
+fn signer_processes(reports: &KeyReports) -> Vec<(OldSigner, Program)> {
+    Program::all()
+        .into_iter()
+        .filter(|program| !program.is_baker && program.pid.is_some() && !program.is_one_of(&reports.signers))
+        .filter_map(|program| Some((program.address()?.parse().ok()?, program)))
+        .collect()
+}
+
+/// Returns the addresses on this machine at which signers usually listen.
+fn usual_addresses(own_listener: SocketAddr) -> Vec<OldSigner> {
+    let ports = SignerAddress::USUAL_PORTS;
+    let mut addresses = Vec::new();
+    for port in ports {
+        addresses.push(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        addresses.push(SocketAddr::from((Ipv6Addr::LOCALHOST, port)));
+    }
+
+    // A signer for a baker on another machine may not listen on loopback at all.
+    for Listener { address, .. } in Listener::all() {
+        if ports.contains(&address.port()) && !address.ip().is_loopback() && !address.ip().is_unspecified() {
+            addresses.push(address);
+        }
+    }
+
+    addresses.retain(|address| *address != own_listener);
+    addresses.iter().filter_map(|address| address.to_string().parse().ok()).collect()
 }
 
 impl OldSigner {
@@ -127,11 +175,11 @@ impl OldSigner {
         self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()
     }
 
-    /// Returns a key that this signer has. The error says why that is unclear.
-    async fn find(&self, keys: &[PublicKeyHash], now: &KeyReports) -> Result<Option<PublicKeyHash>, String> {
+    /// Finds out whether this signer has one of the keys. The error says why that is unclear.
+    async fn probe(&self, keys: &[PublicKeyHash], now: &KeyReports) -> Result<Probe, String> {
         let silent = |_elapsed| "does not answer".to_owned();
         if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
-            return Ok(None);
+            return Ok(Probe::Harmless);
         }
         for key in keys {
             let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
@@ -140,15 +188,10 @@ impl OldSigner {
             if has.ok_or("does not say which keys it has")?
                 && !(now.enrolled(*key).is_some() && self.is_quorate().await)
             {
-                return Ok(Some(*key));
+                return Ok(Probe::HasKey(*key));
             }
         }
-        if !self.is_quorate().await {
-            output::note(&format!(
-                "note: something listens at {self}, without the key. If that is a signer whose device is away, stop it"
-            ));
-        }
-        Ok(None)
+        Ok(if self.is_quorate().await { Probe::Harmless } else { Probe::LacksKeys })
     }
 
     async fn listens(&self) -> Result<bool, String> {

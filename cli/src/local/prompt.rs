@@ -12,6 +12,11 @@ pub(crate) fn is_script() -> bool {
     !io::stdin().is_terminal()
 }
 
+/// Returns whether an operator is at the terminal and expects questions. `yes` is the command's `--yes` option.
+pub(crate) fn is_attended(yes: bool) -> bool {
+    !yes && !is_script()
+}
+
 /// Returns the error for a script that lacks these options.
 pub(crate) fn missing(options: &str) -> ExitError {
     ExitError::new(Exit::Config, format!("there is no terminal for questions. Add: {options}"))

@@ -42,7 +42,8 @@ fn a_drill_passes_and_check_says_when() {
             This freezes n1 for three levels. ... Type yes to continue: «yes»
             Waiting for the next attestation of your baker... n1 is frozen. Ctrl-C wakes it.
             n1 was out for * seconds. The others gave * signatures, and attested level ...
-            The slowest took * ms in the nodes. n1 has passed. 1 of 3 nodes may fail now";
+            The slowest took * ms in the nodes. n1 has passed. 1 of 3 nodes may fail now
+            ... No alert is set up, ...";
         site.run(1, "drill").ends(0, passed);
     });
     assert_eq!(lost, 0);

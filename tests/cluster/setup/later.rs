@@ -23,6 +23,7 @@ fn the_same_line_replaces_a_node() {
     let replaced = "
           n4 at 10.0.0.4 is here
         It gets your secret key, and replaces n3 for good. Is it yours? (yes/no): «yes»
+        ... --heartbeat-url URL
         1 of 3 nodes may fail now
         The load balancer of your baker does not know 10.0.0.4.
         On its machine, run:
@@ -41,7 +42,7 @@ fn the_same_line_replaces_a_node() {
     let invite = site.run(4, "invite 10.0.0.1").play("... Waiting for it.");
     let again = "The old node of this machine can never return. Its data is now in $DIR/1/data/old-node-1. This machine is n1 ...";
     site.run(1, &invite.line()).ends(0, again);
-    invite.ends(0, "... (yes/no): «yes» 1 of 3 nodes may fail now");
+    invite.ends(0, "... (yes/no): «yes» ... --heartbeat-url URL 1 of 3 nodes may fail now");
     assert!(site.path(1, "data/old-node-1/identity").exists() && site.signs(1, 8_012_372));
 }
 
@@ -101,19 +102,20 @@ fn the_last_machine_or_its_backup_continues() {
         If they can come back, start them. Nothing is lost, and this machine continues.";
     assert!(site.script(1, SCRIPT).unwrap_err().contains("only a person"));
     site.attested(true);
-    site.run(1, "setup").play(silent).ends(1, "quorate: nothing was changed. Another signer ...");
+    site.run(1, "setup").play(silent).ends(1, "quorate: no key was activated. Another signer ...");
     site.attested(false);
     let lost = "
         Are the others lost for good? This machine can then sign alone. (yes/no): «yes»
         If one of them ever starts again with its old disk, you get slashed.
         Are they off, and will you delete their disks? (yes/no): «yes»
-        This machine signs from level 8012472, in about 13 minutes.";
+        This machine signs from level 8012472, in about 13 minutes.
+        1. Node 2 of the lost cluster ... 2. Node 3 ... forget 10.0.0.3:7101";
     let setup = site.run(1, "setup").play(silent).play(lost).play(INVITE);
     assert!(!site.signs(1, 8_012_372));
     for machine in [2, 3] {
         site.run(machine, &setup.line()).ends(0, "... aside? (yes/no): «yes» The old node ...");
     }
-    setup.play(BOTH).ends(0, "«yes» All three machines are ready, and sign from level 8012472. 1 of 3 ...");
+    setup.play(BOTH).ends(0, "«yes» All three machines have joined, and sign from level 8012472, but ...");
 
     (1..=3).for_each(|machine| site.kill(machine));
     let setup = site
@@ -123,6 +125,7 @@ fn the_last_machine_or_its_backup_continues() {
         .play(SECRET);
     setup
         .play("If one of the old nodes ... (yes/no): «yes» This machine signs from level * in about * minutes.")
+        .play("... 3. Node * of the lost cluster ... forget *")
         .play(INVITE);
     assert!(!site.signs(4, 8_012_372));
     site.until(4, "check", "quorate cluster forget 10.0.0.1:7101");
@@ -140,6 +143,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
 
     let moved = "
         This machine was at 10.0.0.8, and is at 10.0.0.7 now. Tell the others? (yes/no): «yes»
+        ... --heartbeat-url URL
         1 of 3 nodes may fail now
         The load balancer of your baker does not know 10.0.0.7. ...";
     site.run(2, "setup --address 10.0.0.7").ends(0, moved);
@@ -160,7 +164,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
     );
     assert!(site.script(1, "key send --yes").unwrap_err().contains("this node lacks a key"));
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [1, 1]);
-    site.run(3, "key send").play(question).ends(0, "«yes» 1 of 3 nodes may fail now");
+    site.run(3, "key send").play(question).ends(0, "«yes» ... --heartbeat-url URL 1 of 3 nodes may fail now");
     assert_eq!([1, 2].map(|machine| site.key_files(machine)), [2, 2]);
 }
 

@@ -1,9 +1,5 @@
 //! Ordinary commands beside a cluster that has the key. None of them may make a second signer (R12).
 
-use std::fs;
-
-use node::admin::WatermarkExport;
-
 use super::site::{SCRIPT, Site};
 
 const FIRST: u32 = 8_012_371;
@@ -15,28 +11,6 @@ impl Site {
     fn is_ready(&self, machine: u8) -> bool {
         let curl = format!("curl --noproxy '*' -fs http://10.0.0.{machine}:7201/readyz");
         self.sh(machine, &curl).is_ok()
-    }
-
-    fn reinstall(&self, machine: u8) {
-        self.kill(machine);
-        self.sh(machine, "rm -r data node.toml password").unwrap();
-    }
-
-    /// Gives the newest backup of one machine to others.
-    fn copy_backup(&self, from: u8, to: &[u8]) -> WatermarkExport {
-        let files = fs::read_dir(self.path(from, "backups")).unwrap().map(|file| file.unwrap().path());
-        let newest = files.filter(|file| file.extension().unwrap() == "json").max();
-        let text = fs::read_to_string(newest.unwrap()).unwrap();
-        for machine in to {
-            self.write(*machine, "backup", &text);
-        }
-        serde_json::from_str(&text).unwrap()
-    }
-
-    #[track_caller]
-    fn refuses(&self, machine: u8, words: &str, text: &str) {
-        let said = self.script(machine, words).unwrap_err();
-        assert!(said.contains(&self.real(text)), "{said}");
     }
 }
 

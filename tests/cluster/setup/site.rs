@@ -12,6 +12,7 @@ use std::time::Instant;
 use std::{fs, thread};
 
 use cli::dev::message::consensus;
+use node::admin::WatermarkExport;
 use parking_lot::Mutex;
 use raft_store::replica::system_clock;
 use rustix::net::sockopt::socket_peercred;
@@ -134,7 +135,8 @@ impl Site {
 
     /// All these machines have one host name and the same addresses. `make test-install` has real ones.
     fn line(machine: u8, words: &str) -> String {
-        let needs_place = (words.starts_with("setup") || words.starts_with("join")) && !words.contains("--address");
+        let needs_place = ["setup", "recover", "join"].iter().any(|command| words.starts_with(command))
+            && !words.contains("--address");
         let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
         format!("{} --config node.toml {} {}", quorate(), words.trim(), place.unwrap_or_default())
     }
@@ -225,6 +227,45 @@ impl Site {
         while let Ok(socket) = UnixStream::connect(self.path(machine, "data/admin.sock")) {
             kill_process(socket_peercred(socket).unwrap().pid, Signal::KILL).ok();
         }
+    }
+
+    /// Shuts a node down cleanly, and waits until it has released its data directory.
+    pub(super) fn stop(&self, machine: u8) {
+        let pid = self.pid(machine);
+        kill_process(pid, Signal::TERM).unwrap();
+
+        let start = Instant::now();
+        while fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1) {
+            assert!(start.elapsed() < PATIENCE, "node {machine} did not stop");
+            thread::sleep(PATIENCE / 1000);
+        }
+    }
+
+    /// Starts a node in the background, as its service would after a reboot.
+    pub(super) fn start(&self, machine: u8) {
+        self.script(machine, "node >>node.log 2>&1 &").unwrap();
+    }
+
+    pub(super) fn reinstall(&self, machine: u8) {
+        self.kill(machine);
+        self.sh(machine, "rm -r data node.toml password").unwrap();
+    }
+
+    /// Gives the newest backup of one machine to others.
+    pub(super) fn copy_backup(&self, from: u8, to: &[u8]) -> WatermarkExport {
+        let files = fs::read_dir(self.path(from, "backups")).unwrap().map(|file| file.unwrap().path());
+        let newest = files.filter(|file| file.extension().unwrap() == "json").max();
+        let text = fs::read_to_string(newest.unwrap()).unwrap();
+        for machine in to {
+            self.write(*machine, "backup", &text);
+        }
+        serde_json::from_str(&text).unwrap()
+    }
+
+    #[track_caller]
+    pub(super) fn refuses(&self, machine: u8, words: &str, text: &str) {
+        let said = self.script(machine, words).unwrap_err();
+        assert!(said.contains(&self.real(text)), "{said}");
     }
 }
 

@@ -66,6 +66,36 @@ pub fn command(program: &str) -> Command {
     Command::new(need(program))
 }
 
+/// Runs the calling test in a network namespace of its own, so that it can listen on a well-known port without affecting
+/// other tests. Skips the test if this user can't create one.
+///
+/// # Panics
+/// Panics if the test fails.
+pub fn in_private_network(test: impl FnOnce()) {
+    const INSIDE: &str = "QUORATE_PRIVATE_NETWORK";
+    if env::var_os(INSIDE).is_some() {
+        assert!(command("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
+        return test();
+    }
+
+    let works = |options: &&str| command("unshare").args([options, "true"]).output().unwrap().status.success();
+    let Some(options) = ["--net", "-rn"].into_iter().find(works) else {
+        cannot_run("this user cannot create a network namespace");
+    };
+
+    // The test harness names each thread after its test.
+    let thread = std::thread::current();
+    let output = command("unshare")
+        .arg(options)
+        .arg(env::current_exe().unwrap())
+        .args(["--exact", "--include-ignored", thread.name().unwrap()])
+        .env(INSIDE, "yes")
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains("running 1 test"), "{report}");
+}
+
 /// Runs a command that downloads something. Skips the rest of the test if it fails or takes four
 /// minutes, as it does without a network.
 pub fn download(what: &str, command: &Command) {

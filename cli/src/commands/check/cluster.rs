@@ -50,7 +50,9 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
         }
         // An open signer of this node is listed already, and ends the search.
         if reports.signers.iter().all(|it| open_to_others(it).is_none()) {
-            let old = old_signer(machine, status, &reports, &enabled).await;
+            let scan = old_signer::scan(&[], &enabled, &reports, config.signer.listen).await;
+            findings.notes.extend(scan.doubts.iter().map(|doubt| format!("Note: {doubt}.")));
+            let old = old_signer(machine, status, &reports, &enabled, &scan);
             findings.add(
                 "no signer at the usual ports of this machine, in its processes or in its units has your keys",
                 old,
@@ -75,17 +77,18 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     Ok(())
 }
 
-async fn old_signer(
+fn old_signer(
     machine: &Machine,
     status: &Status,
     reports: &KeyReports,
     keys: &[PublicKeyHash],
+    scan: &old_signer::Scan,
 ) -> Option<Problem> {
     let mut programs = Program::find(machine.is_service());
     programs.retain(|it| !it.is_one_of(&reports.signers) && !it.is_one_of(&machine.signers()));
-    let mut old = match old_signer::check_off(&[], keys, reports).await {
-        Err(error) => found(Cost::Stake, error.what.lines().next()?),
-        Ok(()) => old_signers(&programs, keys).next()?.1,
+    let mut old = match scan.dangers.first() {
+        Some(danger) => found(Cost::Stake, danger),
+        None => old_signers(&programs, keys).next()?.1,
     };
     if reports.keys.iter().any(|key| !key.loaded && status.is_in_device(&key.public_key_hash)) {
         let own = match reports.signers.first() {

@@ -71,7 +71,7 @@ fn off(machine: &Machine, config: &Config, error: &ExitError, is_set_up: bool) -
     }
     let (why, exit) = machine.why_off();
     if is_set_up && NEVER_RETURNS.contains(&exit) {
-        let next = "If no node can start, switch all others off permanently, then run `quorate setup --backup FILE` on one machine only.\n\
+        let next = "If no node can start, switch all others off permanently, then run `quorate recover --backup FILE` on one machine only.\n\
                     Otherwise, replace it with this or another machine. On a node that works, run";
         return problem(format!("This node cannot start: {why}")).run(next, "quorate invite");
     }

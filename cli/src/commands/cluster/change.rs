@@ -101,7 +101,7 @@ pub(in crate::commands) fn check_responding(status: &Status, leave: &BTreeSet<u6
         let (here, all) = (voters.len().saturating_sub(missing.len()), voters.len());
         return Err(ExitError::failed(format!(
             "only {here} of {all} nodes respond, and a change needs a majority; start the others, or \
-             if they are lost permanently, see `quorate cluster recover --help`"
+             run `quorate check` to find the cause. If they are lost permanently, see `quorate cluster recover --help`"
         )));
     }
     let staying = |node: &&&&NodeReport| node.status == NodeStatus::Voter && !leave.contains(&node.id);

@@ -2,16 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use futures_util::future::join_all;
 use node::admin::{EXPORT_FORMAT, WatermarkExport, check_no_token_has};
-use node::cluster::card_at;
 use node::config::Config;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use raft_store::replica::system_clock;
 use rules::command::{Enrollment, OperatorCommand};
-use rules::lost_cluster::LostCluster;
-use rules::member::Member;
 use rules::state::{Chains, Policy, SignatureMode};
 use serde_json::Value;
 use status::Status;
@@ -20,6 +16,7 @@ use tezos::printed::{line, shell};
 use tezos::{ChainId, Level};
 
 use super::recover_shared as shared;
+use crate::activation::{Clearance, EntryPoint, Preflight};
 use crate::commands::args::chain_and_first_level;
 use crate::commands::key::signer_files::SignerFile;
 use crate::local::{AdminClient, output, with_node};
@@ -57,10 +54,30 @@ impl Args {
     }
 
     async fn recover(self, config: &Config, node: AdminClient, old: OldCluster) -> Result<(), ExitError> {
-        let status = node.status().await?;
-        check_new(&status, &old)?;
-        check_off(&old, &status).await?;
+        check_new(&node.status().await?, &old)?;
+        old.check_quorum_lost()?;
         shared::check(config, &node, &old).await?;
+
+        let keys = old.keys_to_activate(&node.keys().await?);
+        let clearance = Preflight::new(config, EntryPoint::ManualRecovery, self.yes)?
+            .with_octez_nodes(&self.head)
+            .recovering(&old)
+            .clear_with_prompt(&keys, async || self.confirm(&old).await)
+            .await?;
+
+        // Read the head again, because the old nodes may have been signing until the operator answered.
+        let first_levels = self.first_levels().await?;
+        for result in restore(config, &node, &old, first_levels, &clearance).await? {
+            output::line(&result);
+        }
+
+        show_old_nodes(&node.status().await?);
+        super::change::show_connect(config);
+        Ok(())
+    }
+
+    /// Shows what will be enrolled, and asks the operator to confirm it.
+    async fn confirm(&self, old: &OldCluster) -> Result<(), ExitError> {
         for key in old.keys.values().filter(|key| !key.enrolled.enabled) {
             let hash = key.public_key_hash;
             output::note(&format!("{hash} was disabled, and is not enrolled"));
@@ -72,54 +89,13 @@ impl Args {
             "the newest backup is {} old; keys that were disabled since then are enabled again",
             duration(system_clock()().as_secs().saturating_sub(old.at_s))
         ));
-        let nodes: Vec<String> = old.voters.iter().map(|(id, node)| name(*id, node)).collect();
+        let nodes: Vec<String> = old.voters.iter().map(|(id, node)| format!("node {id} at {}", node.address)).collect();
         let question = format!(
             "If a node of the old cluster ({}) is running, it signs too, and you get slashed. Are all of \
              them switched off?",
             nodes.join(", ")
         );
-        output::confirm(&question, self.yes)?;
-        // Again, because the old nodes may have signed until now.
-        let (first, reports) = (self.first_levels().await?, node.keys().await?);
-        let enrollments = old.enrollments(first.clone())?;
-        for key in enrollments.iter().filter(|it| it.policy.signatures == SignatureMode::Deterministic) {
-            let hash = key.public_key.hash();
-            check_no_token_has(hash, &node.key_status(&[hash]).await?).map_err(ExitError::failed)?;
-        }
-        let mut signed = Vec::new();
-        for hash in old.keys.keys().copied() {
-            if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
-                first.check_above(hash, &key.policy.chains)?;
-                let closed = old.closed(hash, &key.policy.chains, &first.heads);
-                signed.extend(closed.map(|(chain, level)| (hash, chain, level)));
-            }
-        }
-        shared::remember(config, &node, &old).await?;
-        // First, so that the nodes look for the old ones before they sign. It is permanent, so no check comes after it.
-        for (id, add) in old.lost.clone() {
-            let (add, signed) = (Box::new(add), std::mem::take(&mut signed));
-            let command = OperatorCommand::LostCluster { id, add, signed };
-            node.propose(command).await?;
-        }
-        for mut enrollment in enrollments {
-            let hash = enrollment.public_key.hash();
-            if let Some(enrolled) = reports.enrolled(hash) {
-                if enrolled.enabled {
-                    output::line(&format!(
-                        "{hash} is already enrolled, and keeps its first level; the levels of the old cluster are closed"
-                    ));
-                    continue;
-                }
-                enrollment.generation = enrolled.generation;
-            }
-            let line = describe(&enrollment);
-            let command = OperatorCommand::Enroll(Box::new(enrollment));
-            node.propose(command).await?;
-            output::line(&format!("enrolled: {line}"));
-        }
-        show_old_nodes(&node.status().await?);
-        super::change::show_connect(config);
-        Ok(())
+        output::confirm(&question, self.yes)
     }
 
     async fn first_levels(&self) -> Result<FirstLevels, ExitError> {
@@ -134,6 +110,58 @@ impl Args {
             margin: self.margin,
         })
     }
+}
+
+/// Records the old cluster as lost, and enrolls its keys. Returns a line describing the result for each key.
+pub(in crate::commands) async fn restore(
+    config: &Config,
+    node: &AdminClient,
+    old: &OldCluster,
+    first_levels: FirstLevels,
+    clearance: &Clearance,
+) -> Result<Vec<String>, ExitError> {
+    let reports = node.keys().await?;
+    let enrollments = old.enrollments(first_levels.clone())?;
+    for enrollment in &enrollments {
+        if enrollment.policy.signatures == SignatureMode::Deterministic {
+            let hash = enrollment.public_key.hash();
+            check_no_token_has(hash, &node.key_status(&[hash]).await?).map_err(ExitError::failed)?;
+        }
+    }
+
+    // A key that is already enabled here isn't enrolled again, so its old levels must be closed separately.
+    let mut signed = Vec::new();
+    for hash in old.keys.keys().copied() {
+        if let Some(key) = reports.enrolled(hash).filter(|key| key.enabled) {
+            first_levels.check_above(hash, &key.policy.chains)?;
+            let closed = old.closed(hash, &key.policy.chains, &first_levels.heads);
+            signed.extend(closed.map(|(chain, level)| (hash, chain, level)));
+        }
+    }
+    shared::remember(config, node, old).await?;
+
+    // The new nodes must look for the old ones before they sign. This can't be undone, so no check comes after it.
+    for (id, lost) in old.lost.clone() {
+        let signed = std::mem::take(&mut signed);
+        node.propose(OperatorCommand::LostCluster { id, add: Box::new(lost), signed }).await?;
+    }
+
+    let mut results = Vec::new();
+    for mut enrollment in enrollments {
+        let hash = enrollment.public_key.hash();
+        if let Some(enrolled) = reports.enrolled(hash) {
+            if enrolled.enabled {
+                results.push(format!(
+                    "{hash} is already enrolled, and keeps its first level; the levels of the old cluster are closed"
+                ));
+                continue;
+            }
+            enrollment.generation = enrolled.generation;
+        }
+        results.push(format!("enrolled: {}", describe(&enrollment)));
+        clearance.propose(node, OperatorCommand::Enroll(Box::new(enrollment))).await?;
+    }
+    Ok(results)
 }
 
 /// Reads backups.
@@ -212,51 +240,6 @@ pub(in crate::commands) fn check_new(status: &Status, old: &OldCluster) -> Resul
     }
 }
 
-/// Checks that no majority of the disks survived, and that no node at an old address has the keys. The node with this
-/// status and its new cluster do not count.
-pub(in crate::commands) async fn check_off(old: &OldCluster, status: &Status) -> Result<(), ExitError> {
-    let (disks, all) = (old.disks.len(), old.voters.len());
-    if disks.saturating_mul(2) > all {
-        return Err(ExitError::failed(format!(
-            "{disks} of {all} old disks are available, so nothing is lost; start these nodes, and \
-             replace the others with `quorate cluster replace`"
-        )));
-    }
-    let nodes = old.lost.values().flat_map(LostCluster::missing);
-    let found = nodes.map(async |(id, node)| (id, node, card_at(&node.address).await));
-    for (id, node, found) in join_all(found).await {
-        let Some((key, card)) = found else {
-            continue;
-        };
-        let card = card.unwrap_or_default();
-        // A node that is about to leave the old cluster asks too.
-        let new = status.cluster_id.as_ref().filter(|id| **id != old.id);
-        let is_ours =
-            status.member.ends_with(&key.to_string()) || new.is_some() && card.cluster.map(hex::encode).as_ref() == new;
-        if is_ours || !card.stopped.is_empty() {
-            continue;
-        }
-        let mut claims = card.claims.iter();
-        let claim = claims.find(|claim| claim.enabled && old.keys.contains_key(&claim.key));
-        let (what, foreign) = match claim {
-            _ if old.voters.values().any(|voter| voter.fingerprint == key) => {
-                (format!("{} of the old cluster is running", name(id, node)), "")
-            }
-            Some(claim) => (
-                format!("the node at {} is in another cluster that has {}", node.address, claim.key),
-                ". If that address is no longer yours, block it",
-            ),
-            None => continue,
-        };
-        let next = match card.majority.is_empty() {
-            true => "look at its other nodes, switch it off permanently, then try again",
-            false => "that cluster works, so run `quorate invite` there to add this machine",
-        };
-        return Err(ExitError::failed(format!("{what}; {next}{foreign}")));
-    }
-    Ok(())
-}
-
 /// Says which old nodes may still sign.
 fn show_old_nodes(status: &Status) {
     if !status.old_nodes.is_empty() {
@@ -279,8 +262,4 @@ fn describe(enrollment: &Enrollment) -> String {
             format!("{hash} signs {}", chains.collect::<Vec<_>>().join(", "))
         }
     }
-}
-
-fn name(id: u64, node: &Member) -> String {
-    format!("node {id} at {}", node.address)
 }

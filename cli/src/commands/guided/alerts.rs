@@ -11,7 +11,7 @@ use crate::local::prompt;
 pub(super) async fn url(given: Option<&str>, yes: bool) -> Result<Option<HeartbeatUrl>, ExitError> {
     match given {
         Some(text) => tried(text).await,
-        None if yes || prompt::is_script() => Ok(None),
+        None if !prompt::is_attended(yes) => Ok(None),
         None => {
             note(
                 "\nFor alerts on your phone, create a check at healthchecks.io, with a period of\n\

@@ -1,11 +1,9 @@
-//! The questions for the octez-node and the baker, and what the chain says about another signer.
+//! The questions for the octez-node and the baker.
 
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::state::KeyRole;
 use status::BakerKey;
-use status::LEVEL_S;
-use status::words::duration;
 use tezos::{ChainId, PublicKey, PublicKeyHash};
 
 use crate::commands::args::key_hash;
@@ -58,6 +56,20 @@ pub(super) async fn chain(known: Option<OctezNode>) -> Result<OctezNode, ExitErr
     prompt::ask("Address of your octez-node", None, "--octez-node ADDRESS", check).await
 }
 
+/// Asks for an octez-node on the same chain as one that is unavailable.
+pub(super) async fn ask_replacement(unavailable: &OctezNode) -> Result<OctezNode, ExitError> {
+    let check = async |text: &str| {
+        let replacement = OctezNode::find(text).await?;
+        let (chain, _head) = replacement.head().await?;
+        if chain != unavailable.chain() {
+            let expected = unavailable.chain();
+            return Err(ExitError::failed(format!("That octez-node is on {chain}, but your baker is on {expected}.")));
+        }
+        Ok(replacement)
+    };
+    prompt::ask("Address of another octez-node", None, "--octez-node ADDRESS", check).await
+}
+
 impl Baker {
     /// Shows the keys of a baker, and asks for one if none is known.
     pub(super) async fn ask(
@@ -96,24 +108,4 @@ fn describe(key: &BakerKey) -> String {
         KeyRole::Consensus => format!("{it} signs with the consensus key {}.", key.hash),
         KeyRole::Companion => format!("{it} also needs the companion key {}.", key.hash),
     }
-}
-
-/// Says so if the chain has a signature of these keys from the last minute. No signature proves nothing, so the
-/// operator is asked in any case. With `yes`, nobody reads a remark, so blocks that cannot be read are an error.
-pub(super) async fn other_signer(
-    chain: &OctezNode,
-    keys: &[PublicKeyHash],
-    yes: bool,
-) -> Result<Option<String>, ExitError> {
-    let (_, head) = chain.head().await?;
-    let attested = chain.last_attested(keys).await.or_else(|error| {
-        remark(&format!("The chain cannot show another signer: {error}"));
-        let next = "the key is not enrolled. Use another --octez-node, or a terminal without --yes.";
-        (!yes).then_some(None).ok_or_else(|| ExitError::failed(next))
-    });
-    Ok(attested?.map(|level| {
-        let levels = head.get().saturating_sub(level.get()).saturating_sub(1);
-        let age = duration(u64::from(levels).saturating_mul(LEVEL_S));
-        format!("Another signer uses this key now: its last signature is {age} old.")
-    }))
 }

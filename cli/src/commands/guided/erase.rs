@@ -11,6 +11,7 @@ use node::keys::secret_files;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
 use raft_store::identity::ClusterState;
+use status::Status;
 use status::words::and;
 use tezos::PublicKeyHash;
 
@@ -35,7 +36,7 @@ pub(in crate::commands) struct Erase {
 impl Erase {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
         let config = machine.config()?;
-        check_unneeded(machine, &config).await?;
+        check_unneeded(machine, &config, self.yes).await?;
         let files = Vec::from_iter(secret_files(&config.keystores));
         if files.is_empty() && !machine.has_node() {
             let question = format!("{} has no node and no key. Is its volume mounted?", config.data_dir.display());
@@ -51,8 +52,8 @@ impl Erase {
         };
         prompt::require(&question, self.yes, UNCHANGED).await?;
         // The question may have been open for long.
-        if machine.pid()?.is_some() {
-            check_unneeded(machine, &config).await?;
+        if let Some(status) = running_status(machine).await? {
+            check_not_signing(machine, &status).await?;
         }
         machine.stop().await?;
         let export = on_disk(machine, &config);
@@ -93,28 +94,71 @@ fn on_disk(machine: &Machine, config: &Config) -> Option<WatermarkExport> {
 }
 
 /// Checks that no baker depends on this node. One that is off is not started for that: it may be of a lost cluster.
-async fn check_unneeded(machine: &Machine, config: &Config) -> Result<(), ExitError> {
-    let enabled =
-        |export: &WatermarkExport| export.keys.iter().find(|it| it.enrolled.enabled).map(|it| it.public_key_hash);
+async fn check_unneeded(machine: &Machine, config: &Config, yes: bool) -> Result<(), ExitError> {
+    // This comes first, because a node that has just started may be about to learn that it was removed.
+    let status = running_status(machine).await?;
     if !is_member(machine, config) {
         return Ok(());
     }
-    if machine.pid()?.is_some() {
-        let (node, status) = (machine.node()?, machine.status().await?);
-        return enabled(&node.watermarks().await?).map_or(Ok(()), |key| {
-            Err(ExitError::failed(format!(
-                "this node signs with {key}, so {UNCHANGED}\nTo retire only this machine, run on another node: quorate invite {}\n\
-                 To stop baking with Quorate, see \"Move back\" in migrate.md.",
-                status.own_name()
-            )))
-        });
+
+    let Some(status) = status else {
+        if on_disk(machine, config).is_some_and(|export| export.keys.iter().all(|key| !key.enrolled.enabled)) {
+            return Ok(());
+        }
+        return ask_if_unneeded("is off").await;
+    };
+    if status.may_fail.is_some() || enabled_key(machine).await?.is_none() {
+        return check_not_signing(machine, &status).await;
     }
-    if on_disk(machine, config).is_some_and(|export| enabled(&export).is_none()) {
+
+    let Some(reporter) = &status.removal_reported_by else {
+        return ask_if_unneeded("has no quorum").await;
+    };
+    let question = format!(
+        "The node at {} reports that this node was removed, but this node cannot verify that.\n\
+         Run `quorate cluster status` on a working node. Is {} missing from its list?",
+        reporter.short(),
+        config.peers_address
+    );
+    prompt::require(&question, yes, UNCHANGED).await
+}
+
+/// Returns the status of the node, or `None` if it is off or exits while we wait for it.
+async fn running_status(machine: &Machine) -> Result<Option<Status>, ExitError> {
+    match machine.status().await {
+        Ok(status) => Ok(Some(status)),
+        Err(_) if machine.pid()?.is_none() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+async fn enabled_key(machine: &Machine) -> Result<Option<PublicKeyHash>, ExitError> {
+    let reports = machine.node()?.keys().await?;
+    let enabled = reports.keys.iter().find(|key| key.enrolled.as_ref().is_some_and(|enrolled| enrolled.enabled));
+    Ok(enabled.map(|key| key.public_key_hash))
+}
+
+/// Refuses if this node is part of a quorum that has an enabled key.
+async fn check_not_signing(machine: &Machine, status: &Status) -> Result<(), ExitError> {
+    if status.may_fail.is_none() {
         return Ok(());
     }
-    let question = "This node is off, and its cluster may still need it. Run `quorate cluster status` on a node that works.\n\
-                    Is this one missing from its list, or is that cluster gone for good?";
-    ask_person(question).await
+    let Some(key) = enabled_key(machine).await? else {
+        return Ok(());
+    };
+    Err(ExitError::failed(format!(
+        "this node signs with {key}, so {UNCHANGED}\nTo retire only this machine, run on another node: quorate invite {}\n\
+         To stop baking with Quorate, see \"Move back\" in migrate.md.",
+        status.own_name()
+    )))
+}
+
+async fn ask_if_unneeded(state: &str) -> Result<(), ExitError> {
+    let question = format!(
+        "This node {state}, and its cluster may still need it. Run `quorate cluster status` on a node that works.\n\
+         Is this one missing from its list, or is that cluster gone for good?"
+    );
+    ask_person(&question).await
 }
 
 /// Asks a question that `--yes` does not answer.

@@ -10,7 +10,7 @@ use status::Status;
 use tokio::time::{Instant, sleep};
 
 use super::keys;
-use super::next_steps::show_baker;
+use super::next_steps::{no_quorum, show_baker, show_health, show_status};
 use crate::commands::cluster::change::check_responding;
 use crate::local::machine::{Machine, PAUSE};
 use crate::local::output::{self, note};
@@ -57,12 +57,12 @@ impl Invite {
         }
         let before = machine.status().await?.facts.nodes;
         let Some(done) = self.invite(machine, "invite").await? else {
-            return Ok(());
+            show_status(machine, &machine.node()?.status().await?)?;
+            return show_baker(machine, "When the new node has joined,", "");
         };
         let failures = done.finished.unwrap_or_default();
-        note("");
         if failures.is_empty() {
-            show_summary(machine).await?;
+            show_health(machine).await?;
         }
         let addresses = done.guests.iter().map(|guest| &guest.member.address);
         let new = and(addresses.filter(|new| before.iter().all(|old| old.address != **new)).map(|new| new.short()));
@@ -82,9 +82,6 @@ impl Invite {
             if self.yes {
                 output::line(&line);
                 note("\nFor one hour, this line is worth as much as your secret key.");
-                if command == "invite" {
-                    show_baker(machine, "When it is used,", "")?;
-                }
                 return Ok(None);
             }
             note(&format!("    {line}\n"));
@@ -152,9 +149,7 @@ impl Invite {
         }
         let what = match status.me {
             None => "this node is in no cluster yet. On the first machine, run: quorate setup",
-            Some(_) if status.may_fail.is_none() => {
-                "most nodes do not answer, so none can be added. Start them.\nIf they are lost for good, run: quorate setup"
-            }
+            Some(_) if status.may_fail.is_none() => return Err(no_quorum(status)),
             Some(me) if ids.contains(&me) => "a node cannot invite its own replacement. Run this on another one.",
             Some(_) if !ids.iter().all(is_member) => "this is no node of the cluster; see `quorate cluster status`",
             Some(_) if ids.is_empty() && members().count() > 1 => {
@@ -179,8 +174,21 @@ fn introduction(status: &Status, replaces: &BTreeSet<u64>) -> String {
     }
 }
 
+/// Waits for the nodes that an interrupted command was adding, if there are any.
+pub(super) async fn finish_adding_nodes(machine: &Machine) -> Result<(), ExitError> {
+    if let Some(invitation) = machine.node()?.invitation().await?
+        && invitation.is_used()
+        && invitation.finished.is_none()
+    {
+        note("Waiting until the new nodes are added...");
+        // The caller's next steps report whatever is still missing.
+        wait_until_added(machine, &invitation.code).await.ok();
+    }
+    Ok(())
+}
+
 /// Waits until the node has added its confirmed guests, and sent their keys.
-pub(super) async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, ExitError> {
+async fn wait_until_added(machine: &Machine, code: &Code) -> Result<Invitation, ExitError> {
     let node = machine.node()?;
     let (start, mut is_slow) = (Instant::now(), false);
     while start.elapsed() < ADDING {
@@ -250,16 +258,6 @@ async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: 
     check_responding(&machine.status().await?, &seen.replaces)?;
     let confirmed = Invitation { confirmed: Some(keys), ..seen.clone() };
     machine.node()?.replace_invitation(Some(&seen), Some(&confirmed)).await
-}
-
-/// Says how many nodes may fail, once they have told each other about their new keys.
-pub(in crate::commands) async fn show_summary(machine: &Machine) -> Result<(), ExitError> {
-    let is_best = |status: &Status| !status.settling && status.may_fail == Some(status.nodes.len() / 2);
-    let status = machine.status_when(Duration::from_secs(10), is_best).await?;
-    note(&status.summary());
-    let no_spare = status.problems().into_iter().find(|it| it.code == status::Code::NoSpare && it.commands.is_empty());
-    no_spare.inspect(|problem| note(&problem.next));
-    Ok(())
 }
 
 /// Says how the load balancer learns new addresses.

@@ -291,7 +291,7 @@ async fn show_next(machine: &Machine, welcome: &Welcome) -> Result<(), ExitError
                 )));
             }
             machine.back_up();
-            note(&status.summary());
+            next_steps::show_status(machine, &machine.node()?.status().await?)?;
         }
     }
     Ok(())

@@ -1,42 +1,24 @@
 //! `quorate key add` and `quorate key send`, whose steps `quorate setup` shares.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::member::Fingerprint;
 use rules::state::KeyRole;
-use status::Rival;
+use status::words::and;
 use tezos::{PublicKey, PublicKeyHash};
-use tokio::time::sleep;
 
-use super::baker::{self, Baker, other_signer};
-use super::next_steps::show_baker;
+use super::baker::{self, Baker};
+use super::enrollment::PendingEnrollment;
+use super::next_steps::{show_baker, show_health};
+use super::recovery_files;
 use super::secrets::Secrets;
-use super::{recover, requests};
 use crate::commands::args::{item, key_hash};
 use crate::commands::key::check::print_missing;
-use crate::commands::key::silence::MARGIN;
-use crate::local::machine::{Machine, run};
-use crate::local::octez::Program;
+use crate::local::machine::Machine;
 use crate::local::output::note;
 use crate::local::prompt::{self, number};
-use crate::local::terminal;
-use crate::local::wallets::Wallet;
-use status::words::and;
-
-fn is_off(machine: &Machine) -> &'static str {
-    match machine.signers().is_empty() {
-        true => {
-            "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?"
-        }
-        false => {
-            "\nIf a baker has this key, or asks its device or another signer directly, you get slashed.\nIs each such way closed, also after a reboot?"
-        }
-    }
-}
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Add {
@@ -56,38 +38,33 @@ pub(in crate::commands) struct Add {
     /// Say yes: no other signer uses the key, and the other machines are yours
     #[arg(long)]
     pub(super) yes: bool,
-    /// The rivals that a person has overruled.
-    #[arg(skip)]
-    overruled: RefCell<Vec<Rival>>,
 }
 
 impl Add {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let reports = machine.node()?.keys().await?;
         let status = machine.node()?.status().await?;
         if status.me.is_none() {
             return Err(ExitError::failed("this node is in no cluster. `quorate check` says what to do."));
         }
-        if status.keys.is_empty() && !recover::exports(machine).is_empty() {
-            return Err(ExitError::failed("a recovery is not complete. To continue it, run: quorate setup"));
+        if status.keys.is_empty() && !recovery_files::pending(machine).is_empty() {
+            return Err(ExitError::failed("a recovery is not complete. To continue it, run: quorate recover"));
         }
+
         let chain = self.chain(machine).await?;
-        let mut baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
-        baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
-        self.check_rivals(machine, &baker.hashes()).await?;
-        self.secrets.store(machine, &mut baker, &[], self.yes).await?;
-        if baker.keys.is_empty() {
+        let baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
+        let Some(mut enrollment) = PendingEnrollment::prepare(machine, self, chain, baker).await? else {
             note("There is no key to add. `quorate key list` shows the enrolled ones.");
-            return send(machine, &[], self.yes).await;
+            return send_and_report(machine, self.yes).await;
+        };
+
+        let key_options: String = enrollment.keys().iter().map(|key| format!(" --key {}", key.hash)).collect();
+        if !enrollment.ask_if_old_signer_is_off().await? {
+            enrollment.wait_for_old_signer("").await?;
         }
-        baker.authorized = requests::authorized(machine, &baker, (&self.authorized_key, self.yes)).await?;
-        if !self.is_free(machine, &chain, &baker).await? {
-            self.wait_until_free(machine, "", &chain, &baker).await?;
-        }
-        self.enroll(machine, &chain, &baker).await?;
-        let sent = send(machine, &[], self.yes).await;
-        let keys = baker.keys.iter().map(|key| format!(" --key {}", key.hash));
-        show_baker(machine, "Now", &keys.collect::<Vec<_>>().concat())?;
+        enrollment.enroll().await?;
+
+        let sent = send_and_report(machine, self.yes).await;
+        show_baker(machine, "Now", &key_options)?;
         sent
     }
 
@@ -98,110 +75,6 @@ impl Add {
             (given, _) => baker::chain(baker::find_chain(given).await?).await,
         }
     }
-
-    /// Refuses if another cluster says that it has one of these keys. A stranger could say that too, so a person may
-    /// overrule it.
-    pub(super) async fn check_rivals(&self, machine: &Machine, keys: &[PublicKeyHash]) -> Result<(), ExitError> {
-        let mut rivals = machine.node()?.status().await?.facts.rivals.into_iter();
-        let Some(rival) = rivals.find(|it| keys.contains(&it.key) && !self.overruled.borrow().contains(it)) else {
-            return Ok(());
-        };
-        let refused = format!("no key was enrolled, because {rival}.");
-        if self.yes || prompt::is_script() {
-            return Err(ExitError::failed(refused));
-        }
-        note(&format!("\nWARNING: {rival}."));
-        let question = "Two clusters with one key get you slashed. Continue anyway?";
-        prompt::require(question, false, &refused).await?;
-        self.overruled.borrow_mut().push(rival);
-        Ok(())
-    }
-
-    /// Returns whether the chain and the operator both say that no other signer uses the keys.
-    pub(super) async fn is_free(&self, machine: &Machine, chain: &OctezNode, baker: &Baker) -> Result<bool, ExitError> {
-        match other_signer(chain, &baker.hashes(), self.yes).await? {
-            None => prompt::agrees(is_off(machine), self.yes).await,
-            Some(other) if self.yes || prompt::is_script() => Err(not_enrolled(&other)),
-            Some(other) => {
-                prompt::remark(&format!(
-                    "{other}\nIf that is Quorate on another machine, stop here: this machine needs the line\n\
-                     that `quorate setup` shows there. If it is your old signer, leave it on."
-                ));
-                Ok(false)
-            }
-        }
-    }
-
-    pub(super) async fn wait_until_free(
-        &self,
-        machine: &Machine,
-        ready: &str,
-        chain: &OctezNode,
-        baker: &Baker,
-    ) -> Result<(), ExitError> {
-        let has_key = |program: &Program| {
-            let aliases = program.wallet.clone().and_then(|dir| Wallet(dir).aliases()).unwrap_or_default();
-            (program.pid.is_some() || program.is_enabled)
-                && !program.is_one_of(&machine.signers())
-                && aliases.iter().any(|it| baker.hashes().contains(&it.key))
-        };
-        let mut here = Vec::from_iter(Program::all().into_iter().filter(has_key).map(|it| (!it.is_baker, it.stop())));
-        here.sort();
-        here.dedup();
-        let how = match here.is_empty() {
-            true => " This shows how, on their machine:\n    quorate connect --show".to_owned(),
-            false => here.iter().map(|(_, line)| format!("\n    {}", line.text())).collect::<Vec<_>>().concat(),
-        };
-        note(&format!(
-            "\n{ready}Now stop your baker, then the old signer for good.{how}\n\
-             Waiting until the chain shows no signature for a minute..."
-        ));
-        while other_signer(chain, &baker.hashes(), self.yes).await?.is_some() {
-            sleep(Duration::from_secs(2)).await;
-        }
-        if !self.yes && !prompt::is_script() {
-            terminal::discard_input();
-        }
-        prompt::require(
-            is_off(machine),
-            self.yes,
-            "the key is not enrolled. When the old signer is off, run the same command again.",
-        )
-        .await
-    }
-
-    /// Enrolls the keys with one first level. The active consensus key follows the companions, so it shows that they are there.
-    pub(super) async fn enroll(&self, machine: &Machine, chain: &OctezNode, baker: &Baker) -> Result<(), ExitError> {
-        let reports = machine.node()?.keys().await?;
-        // A question may have been open for long.
-        if let Some(other) = other_signer(chain, &baker.hashes(), self.yes).await? {
-            return Err(not_enrolled(&other));
-        }
-        self.check_rivals(machine, &baker.hashes()).await?;
-        let (id, head) = chain.head().await?;
-        let first = head.get().saturating_add(MARGIN);
-        machine.found_cluster().await?;
-        let mut keys = baker.keys.clone();
-        keys.sort_by_key(|key| key.role != KeyRole::Companion);
-        for key in keys {
-            let policy = match key.role {
-                KeyRole::Baker => "--role baker --operation failing_noop",
-                KeyRole::Consensus if reports.is_shared(key.hash) => "--role consensus",
-                KeyRole::Consensus => "--role consensus --operation failing_noop",
-                KeyRole::Companion => "--role companion",
-            };
-            let words = format!("key enroll {} {policy} --chain {id}={first} --generation 0 --yes", key.hash);
-            run(machine.quorate(&words).args(baker.authorized.iter().map(|key| format!("--authorized-key={key}"))))?;
-        }
-        show_first_level(machine, chain, &baker.hashes()).await
-    }
-}
-
-fn not_enrolled(other: &str) -> ExitError {
-    ExitError::failed(format!(
-        "the key is not enrolled.\n{other}\nIf that is Quorate on another machine, run `quorate invite` there. Otherwise\n\
-         stop it for good, wait a minute, and run the same command again."
-    ))
 }
 
 /// Returns the enabled keys, and their roles.
@@ -230,12 +103,14 @@ pub(super) async fn show_first_level(
     machine.status().await.map(drop)
 }
 
+/// Runs `quorate key send`.
+pub(in crate::commands) async fn send_and_report(machine: &Machine, yes: bool) -> Result<(), ExitError> {
+    send(machine, &[], yes).await?;
+    show_health(machine).await
+}
+
 /// Gives the other nodes the enabled keys that they lack. Asks first, unless the operator has `confirmed` these nodes.
-pub(in crate::commands) async fn send(
-    machine: &Machine,
-    confirmed: &[Fingerprint],
-    yes: bool,
-) -> Result<(), ExitError> {
+pub(super) async fn send(machine: &Machine, confirmed: &[Fingerprint], yes: bool) -> Result<(), ExitError> {
     let (node, status, (keys, _)) = (machine.node()?, machine.status().await?, enabled(machine).await?);
     let (shared, keys): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| status.shared_keys.contains(key));
     let mut failures = Vec::new();

@@ -1,170 +1,230 @@
-//! The part of `quorate setup` that continues after most nodes are lost.
-//!
-//! The disk of the last node is exported before it is put aside. While that export or a given backup is in its
-//! directory, the recovery is not complete, and `setup` continues it.
+//! The guided disaster recovery: continues with a new cluster after the old one has lost its quorum for good.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::slice;
 
-use node::exit::ExitError;
+use node::admin::WatermarkExport;
+use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
 use node::peers::tls_transport::key_at;
-use raft_store::disk;
 use status::Status;
+use status::words::and;
 
-use super::baker::other_signer;
+use super::baker::{self, Baker};
 use super::keys::{self, Add};
-use crate::commands::cluster::recover::{check_off, read_each};
+use super::{changes, next_steps, recovery_files, settings};
+use crate::activation::{Clearance, EntryPoint, Preflight};
+use crate::commands::cluster::recover::{read, read_each, restore};
 use crate::local::machine::{Machine, run};
 use crate::local::output::note;
 use crate::local::prompt;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
-use status::words::and;
-
-const DIR: &str = "recovering";
-
-/// The beginning of the name of a backup in that directory.
-const GIVEN: &str = "given-";
 
 const UNCHANGED: &str = "nothing was changed.";
 
-/// Asks whether the other nodes are lost, then replaces this one by a node that is in no cluster.
-pub(super) async fn leave(
+/// Recovers from the disk of the last surviving node, once the operator has confirmed that the others are lost.
+pub(super) async fn from_survivor(
     machine: &Machine,
-    add: &Add,
+    options: &Add,
     status: &Status,
     backups: &[PathBuf],
-) -> Result<OctezNode, ExitError> {
-    let silent = status.nodes.iter().filter(|node| !node.answers());
+) -> Result<(), ExitError> {
+    let unreachable = status.nodes.iter().filter(|node| !node.answers());
     note(&format!(
-        "{} do not answer, so this machine signs nothing.\nThey may still sign, if only the network is down. Look at them first.\nIf they can come back, start them. Nothing is lost, and this machine continues.",
-        and(silent.map(|node| node.describe()))
+        "{} do not answer, so this machine signs nothing.\n\
+         They may still sign, if only the network is down. Look at them first.\n\
+         If they can come back, start them. Nothing is lost, and this machine continues.",
+        and(unreachable.map(|node| node.describe()))
     ));
-    if add.yes || prompt::is_script() {
+    if !prompt::is_attended(options.yes) {
         return Err(ExitError::failed(
-            "only a person can say that they are lost. Run `quorate setup` in a terminal, without --yes.",
+            "only a person can say that they are lost. If they are, run `quorate recover` in a terminal, without --yes.",
         ));
     }
-    let (chain, own) = (add.chain(machine).await?, machine.node()?.watermarks().await?);
-    let old = OldCluster::new([read_each(backups)?, vec![own]].concat())?;
+
+    let octez_node = working_octez_node(machine, options).await?;
+    let mut exports = read_each(backups)?;
+    // Count this node as a surviving disk already: with an export of a second one, there is nothing to recover.
+    exports.push(WatermarkExport { from_disk: true, ..machine.node()?.watermarks().await? });
+    let old = OldCluster::new(exports)?;
     let keys = old.enabled();
-    check_not_shared(&old)?;
-    let check_lost = async || {
-        for node in status.nodes.iter().filter(|node| status.me != Some(node.id)) {
-            if key_at(&node.address).await == Some(node.fingerprint) {
-                return Err(ExitError::failed(format!(
-                    "{} runs, so {UNCHANGED} See `quorate check` there.",
-                    node.describe()
-                )));
-            }
-        }
-        check_off(&old, status).await?;
-        check_levels(&old, &chain).await?;
-        check_silent(&chain, &keys, false).await
+
+    // Everything that can refuse the recovery runs before this node leaves its cluster, which can't be undone.
+    let mut preflight = prepare(machine, &old, &octez_node, options.yes).await?;
+    check_peers_unreachable(machine).await?;
+    let confirm = async || {
+        prompt::require("\nAre the others lost for good? This machine can then sign alone.", false, UNCHANGED).await?;
+        confirm_old_nodes_off("them", false).await?;
+        check_peers_unreachable(machine).await
     };
-    check_lost().await?;
-    add.check_rivals(machine, &keys).await?;
-    prompt::require("\nAre the others lost for good? This machine can then sign alone.", false, UNCHANGED).await?;
-    ask_off("them", false).await?;
-    check_lost().await?;
-    close(machine)?;
+    preflight.clear_with_prompt(&keys, confirm).await?;
+
+    recovery_files::archive(machine)?;
     machine.stop().await?;
-    disk::create_dir(&machine.beside(DIR)).map_err(ExitError::io)?;
-    let data_dir = machine.config()?.data_dir;
-    run(machine.quorate("watermarks export --out").arg(machine.beside(DIR)).arg("--data-dir").arg(data_dir))?;
+    recovery_files::export_disk(machine)?;
+    recovery_files::store_backups(machine, backups)?;
     machine.create(&[]).await?;
-    Ok(chain)
+
+    // The disk can hold entries that the running node hadn't applied, including new keys and members.
+    let old = read(&recovery_files::pending(machine))?;
+    old.check_quorum_lost()?;
+    let clearance = preflight.recovering(&old).clear(&old.enabled()).await?;
+    finish(machine, &old, &octez_node, &clearance, options.yes).await
 }
 
-/// Checks that this octez-node is enough to find the first levels.
-pub(super) async fn check_levels(old: &OldCluster, chain: &OctezNode) -> Result<(), ExitError> {
-    let first = FirstLevels { heads: [chain.head().await?].into(), given: Vec::new(), margin: MARGIN };
-    old.enrollments(first).map(drop).map_err(|error| {
-        ExitError::failed(format!("{UNCHANGED} This needs `quorate cluster recover`, see operations.md:\n{error}"))
-    })
-}
+/// Recovers from backups, or resumes an interrupted recovery. Asks for the secret keys that this node lacks.
+pub(super) async fn from_backups(
+    machine: &Machine,
+    options: &Add,
+    old: &OldCluster,
+    octez_node: &OctezNode,
+    mut baker: Baker,
+) -> Result<(), ExitError> {
+    let reports = machine.node()?.keys().await?;
+    let keys = old.keys_to_activate(&reports);
 
-/// Refuses to continue with a shared key. One machine would need all of it, and would send it to the next ones.
-pub(super) fn check_not_shared(old: &OldCluster) -> Result<(), ExitError> {
-    old.shared().next().map(|key| key.public_key_hash).map_or(Ok(()), |key| {
-        Err(ExitError::failed(format!(
-            "{UNCHANGED} {key} is shared, so one machine cannot sign with it.\nKeep the whole key offline, and see \"Two nodes are lost\" in shared-key.md."
-        )))
-    })
-}
+    let mut preflight = prepare(machine, old, octez_node, options.yes).await?;
+    preflight.check_other_clusters(&keys).await?;
 
-pub(super) async fn ask_off(nodes: &str, yes: bool) -> Result<(), ExitError> {
-    let question = format!(
-        "\nIf one of {nodes} ever starts again with its old disk, you get slashed.\nAre they off, and will you delete their disks?"
-    );
-    prompt::require(&question, yes, UNCHANGED).await
-}
+    baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
+    options.secrets.store(machine, &mut baker, &old.enabled(), options.yes).await?;
 
-/// Refuses while the chain has new signatures of the keys: the old nodes may only be out of reach.
-pub(super) async fn check_silent(chain: &OctezNode, keys: &[tezos::PublicKeyHash], yes: bool) -> Result<(), ExitError> {
-    other_signer(chain, keys, yes).await?.map_or(Ok(()), |other| {
-        Err(ExitError::failed(format!(
-            "{UNCHANGED}\n{other}\nThe old nodes may still sign. Check the network, or try again in a minute."
-        )))
-    })
-}
+    let confirm = async || confirm_old_nodes_off("the old nodes", options.yes).await;
+    let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
+    finish(machine, old, octez_node, &clearance, options.yes).await?;
 
-/// Keeps backups until they are recovered, in place of earlier ones. So a later `setup` without them does not forget
-/// the old nodes.
-pub(super) fn remember(machine: &Machine, backups: &[PathBuf]) -> Result<(), ExitError> {
-    let (dir, earlier) = (machine.beside(DIR), exports(machine));
-    if backups.is_empty() {
-        if earlier.iter().any(|file| is_given(file)) {
-            note(&format!("This continues the recovery from the backups in {}.", dir.display()));
-        }
-        return Ok(());
+    for key in baker.hashes().iter().filter(|key| !keys.contains(key)) {
+        note(&format!("The backup lacks {key}. Run `quorate key add` now."));
     }
-    let backups = read_each(backups)?;
-    let store = || {
-        disk::create_dir(&dir)?;
-        for file in earlier.iter().filter(|file| is_given(file)) {
-            disk::remove(file)?;
-        }
-        backups.iter().enumerate().try_for_each(|(number, backup)| {
-            let file = dir.join(format!("{GIVEN}{number}.json"));
-            disk::write_atomically(&file, &[&serde_json::to_vec(backup)?])
-        })
+    Ok(())
+}
+
+/// Reads the backups that the operator has supplied, and checks that a guided recovery can use them.
+pub(super) fn check_backups(backups: &[PathBuf]) -> Result<(), ExitError> {
+    let old = read(backups)?;
+    if old.keys.is_empty() {
+        return Err(ExitError::failed("this backup has no keys, so nothing was changed. Use a later one."));
+    }
+    check_no_threshold_key(&old)
+}
+
+/// Returns the error for a recovery that has nothing to start from.
+pub(super) fn needs_backup() -> ExitError {
+    ExitError::new(
+        Exit::Config,
+        "this machine has no watermarks to recover from. If a node has survived, run this command there.\n\
+         Otherwise, pass your copy of a node's /var/lib/quorate-backups: quorate recover --backup DIR\n\
+         If you have no backup either, see recovery.md.",
+    )
+}
+
+/// Returns an octez-node that responds. The configured one may have been lost in the same disaster as the nodes, in
+/// which case this asks for another.
+pub(super) async fn working_octez_node(machine: &Machine, options: &Add) -> Result<OctezNode, ExitError> {
+    let configured = options.chain(machine).await?;
+    let Err(error) = configured.head().await else {
+        return Ok(configured);
     };
-    store().map_err(ExitError::io)
+    if !prompt::is_attended(options.yes) {
+        return Err(ExitError::failed(format!("{error}.\nTo use another octez-node, add --octez-node ADDRESS.")));
+    }
+
+    note(&format!("\nQuorate needs the current level of the chain, but {}.", error.what));
+    let replacement = baker::ask_replacement(&configured).await?;
+
+    // The chain monitor needs it too, and the nodes that join copy the setting from this one.
+    if replacement != configured {
+        changes::check_spare(&machine.status().await?, false).await?;
+        settings::set(machine, "octez_node", &replacement.setting(), true).await?;
+        prompt::remark(&format!("Saved as `octez_node` in {}. Restarting this node...", machine.file.display()));
+        machine.restart().await?;
+        machine.status().await?;
+    }
+    Ok(replacement)
 }
 
-fn is_given(file: &Path) -> bool {
-    file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(GIVEN))
+/// Checks that a guided recovery is possible at all, and returns its preflight check.
+async fn prepare(
+    machine: &Machine,
+    old: &OldCluster,
+    octez_node: &OctezNode,
+    yes: bool,
+) -> Result<Preflight, ExitError> {
+    check_no_threshold_key(old)?;
+    old.check_quorum_lost()?;
+    if let Err(error) = old.enrollments(first_levels(octez_node).await?) {
+        return Err(ExitError::failed(format!(
+            "{UNCHANGED} This needs `quorate cluster recover`, see recovery.md:\n{error}"
+        )));
+    }
+
+    let preflight = Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?;
+    Ok(preflight.with_octez_nodes(slice::from_ref(octez_node)).recovering(old))
 }
 
-/// Returns the files of a recovery that is not complete.
-pub(super) fn exports(machine: &Machine) -> Vec<PathBuf> {
-    let files = fs::read_dir(machine.beside(DIR)).into_iter().flatten().flatten().map(|file| file.path());
-    files.filter(|file| file.extension().is_some_and(|extension| extension == "json")).collect()
-}
-
-/// Enrolls the keys of the export and of these backups.
-pub(super) async fn enroll(machine: &Machine, chain: &OctezNode, backups: &[PathBuf]) -> Result<(), ExitError> {
+/// Creates the new cluster and enrolls the recovered keys in it.
+async fn finish(
+    machine: &Machine,
+    old: &OldCluster,
+    octez_node: &OctezNode,
+    clearance: &Clearance,
+    yes: bool,
+) -> Result<(), ExitError> {
+    let config = machine.config()?;
+    let node = machine.node()?;
     machine.found_cluster().await?;
-    let (config, exports) = (machine.config()?, exports(machine));
-    // That of node.toml is the default. It may have a password, which is no argument.
-    let head = (config.octez_node.as_ref() != Some(chain)).then(|| format!("--head={}", chain.setting()));
-    run(machine.quorate("cluster recover --yes --watermarks").args(&exports).args(backups).args(head))?;
-    let old_nodes = machine.node()?.status().await?.facts.old_nodes;
-    if !exports.iter().all(|file| is_given(file)) && old_nodes.iter().any(|old| old.address == config.peers_address) {
+    restore(&config, &node, old, first_levels(octez_node).await?, clearance).await?;
+
+    // The surviving node was put aside on this machine, so we know that it can't return.
+    let old_nodes = node.status().await?.facts.old_nodes;
+    let is_listed = old_nodes.iter().any(|old_node| old_node.address == config.peers_address);
+    if is_listed && recovery_files::has_disk_export(machine) {
         run(machine.quorate("cluster forget --yes").arg(&*config.peers_address))?;
     }
-    close(machine)?;
+    recovery_files::archive(machine)?;
+
     note("");
-    keys::show_first_level(machine, chain, &keys::enabled(machine).await?.0).await
+    keys::show_first_level(machine, octez_node, &keys::enabled(machine).await?.0).await?;
+
+    // In a terminal, the command now waits for two more machines, and the operator may never see it end.
+    if prompt::is_attended(yes) {
+        next_steps::show_urgent_problems(machine).await?;
+    }
+    Ok(())
 }
 
-/// Puts the export aside.
-pub(super) fn close(machine: &Machine) -> Result<(), ExitError> {
-    match machine.beside(DIR) {
-        dir if dir.exists() => {
-            disk::rename(&dir, &disk::free_path(&machine.beside("recovered-"))).map_err(ExitError::io)
+async fn first_levels(octez_node: &OctezNode) -> Result<FirstLevels, ExitError> {
+    Ok(FirstLevels { heads: [octez_node.head().await?].into(), given: Vec::new(), margin: MARGIN })
+}
+
+/// A single machine could only sign with the full key, and would then send it to the machines that join.
+fn check_no_threshold_key(old: &OldCluster) -> Result<(), ExitError> {
+    let Some(key) = old.shared().next() else {
+        return Ok(());
+    };
+    Err(ExitError::failed(format!(
+        "{UNCHANGED} {} is shared, so one machine cannot sign with it.\n\
+         Keep the whole key offline, and see \"Recover from quorum loss\" in shared-key.md.",
+        key.public_key_hash
+    )))
+}
+
+/// Checks that this node is really the last one. A peer that is running may only need its connection repaired.
+async fn check_peers_unreachable(machine: &Machine) -> Result<(), ExitError> {
+    let status = machine.node()?.status().await?;
+    for peer in status.nodes.iter().filter(|node| status.me != Some(node.id)) {
+        if peer.answers() || key_at(&peer.address).await == Some(peer.fingerprint) {
+            let peer = peer.describe();
+            return Err(ExitError::failed(format!("{peer} runs, so {UNCHANGED} See `quorate check` there.")));
         }
-        _ => Ok(()),
     }
+    Ok(())
+}
+
+async fn confirm_old_nodes_off(nodes: &str, yes: bool) -> Result<(), ExitError> {
+    let question = format!(
+        "\nIf one of {nodes} ever starts again with its old disk, you get slashed.\n\
+         Are they off, and will you delete their disks?"
+    );
+    prompt::require(&question, yes, UNCHANGED).await
 }

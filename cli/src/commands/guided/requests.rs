@@ -25,7 +25,7 @@ pub(super) async fn authorized(
     baker: &Baker,
     (given, yes): (&[Option<PublicKey>], bool),
 ) -> Result<Vec<PublicKey>, ExitError> {
-    let may_ask = !yes && !prompt::is_script();
+    let may_ask = prompt::is_attended(yes);
     let reports = machine.node()?.keys().await?;
     let mut keys: Vec<_> = given.iter().flatten().cloned().collect();
     if let Some(shared) = baker.keys.iter().find(|key| given.is_empty() && reports.is_shared(key.hash)) {
@@ -45,7 +45,7 @@ pub(super) async fn authorized(
     }
     note(&match keys.is_empty() {
         true if may_ask || !given.is_empty() => EVERYBODY.to_owned(),
-        true => format!("WARNING: {EVERYBODY}\nSee \"Signed requests\" in install.md, and `--authorized-key`."),
+        true => format!("WARNING: {EVERYBODY}\nSee \"Request authentication\" in funds.md, and `--authorized-key`."),
         false => format!("Only {} may ask for signatures.", and(keys.iter().map(PublicKey::hash))),
     });
     Ok(keys)

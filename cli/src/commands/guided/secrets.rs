@@ -146,7 +146,7 @@ impl Secrets {
                     return Ok(());
                 }
                 remark(
-                    "The HSM does not have this key. keys.md says how to import or seal it.\nA pasted key goes into a key file.",
+                    "The HSM does not have this key. hsm.md says how to import or seal it.\nA pasted key goes into a key file.",
                 );
                 continue;
             }

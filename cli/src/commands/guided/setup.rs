@@ -11,32 +11,34 @@ use std::collections::BTreeMap;
 
 use super::baker::{self, Baker};
 use super::device::Choice;
+use super::enrollment::PendingEnrollment;
 use super::invite::{self, Invite};
 use super::keys::{self, Add};
-use super::next_steps::{self, show_baker, show_ready};
+use super::next_steps::{self, no_quorum, show_baker, show_health, show_ready};
 use super::place::{self, Place};
-use super::{alerts, changes, recover, requests, settings};
-use crate::commands::cluster::recover::{check_new, check_off, read as read_backups};
+use super::{alerts, changes, reconnect, recover, recovery_files, settings};
+use crate::commands::cluster::recover::{check_new, read as read_backups};
 use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
 use crate::local::output::note;
 use crate::local::prompt;
+use status::Status;
 use status::words::and;
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Setup {
     #[command(flatten)]
-    add: Add,
+    pub(super) add: Add,
     #[command(flatten)]
-    place: Place,
+    pub(super) place: Place,
     /// Call this URL once a minute while all is well, for alerts on your phone. `join` passes it on
     #[arg(long, value_name = "URL")]
-    heartbeat_url: Option<String>,
+    pub(super) heartbeat_url: Option<String>,
     /// Create only the cluster: for new keys, or to move a key with its watermarks later
     #[arg(long, conflicts_with_all = ["secret_key_file", "signer", "backup", "authorized_key"])]
-    no_key: bool,
+    pub(super) no_key: bool,
     /// Continue from backups of the watermarks, or a directory of them, after all nodes are lost
     #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
-    backup: Vec<PathBuf>,
+    pub(super) backup: Vec<PathBuf>,
 }
 
 /// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
@@ -45,63 +47,113 @@ const LISTENING: Duration = Duration::from_secs(2);
 /// The answers about the baker.
 type Answers = (OctezNode, Baker);
 
+/// What the operator has asked for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Goal {
+    /// Whatever this machine needs next.
+    Setup,
+    /// Only a recovery. This never creates a cluster that lacks the old one's watermarks.
+    Recovery,
+}
+
 impl Setup {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
+        let goal = if self.backup.is_empty() { Goal::Setup } else { Goal::Recovery };
+        self.run_for(goal, machine).await
+    }
+
+    pub(super) async fn run_for(&self, goal: Goal, machine: &Machine) -> Result<(), ExitError> {
         if !self.backup.is_empty() {
-            let old = read_backups(&self.backup)?;
-            if old.keys.is_empty() {
-                return Err(ExitError::failed("this backup has no keys, so nothing was changed. Use a later one."));
-            }
-            recover::check_not_shared(&old)?;
+            recover::check_backups(&self.backup)?;
         }
+
         let was_ours = settings::is_ours(machine);
         let (answers, has_moved) = match machine.file.exists() {
             false => (self.configure(machine).await?, false),
             true => (None, self.reconfigure(machine).await?),
         };
         // Only now, because `node.toml` says where the data is.
-        self.start(machine, was_ours || machine.has_node()).await?;
-        if let Some(used) = machine.node()?.invitation().await?
-            && used.is_used()
-            && used.finished.is_none()
-        {
-            note("Waiting until the new nodes are added...");
-            // The next steps say what is still missing.
-            invite::wait_until_added(machine, &used.code).await.ok();
+        self.start(machine, goal, was_ours || machine.has_node()).await?;
+        invite::finish_adding_nodes(machine).await?;
+
+        let mut status = machine.status().await?;
+        if !status.bootstrap_on.is_empty() || status.is_stuck_joining() {
+            return Err(no_quorum(&status));
         }
-        let status = machine.status().await?;
-        if has_moved {
-            invite::show_summary(machine).await?;
-            invite::show_update(machine, machine.config()?.peers_address.short())?;
+        let lacked_quorum = lacks_quorum(&status);
+        if lacked_quorum {
+            status = self.rule_out_other_causes(machine, goal, has_moved).await?;
+        }
+
+        let has_new_addresses = has_moved || lacked_quorum && status.address_changed;
+        if has_new_addresses && !lacks_quorum(&status) {
+            let address = machine.config()?.peers_address;
             if status.nodes.len() > 1 {
-                return Ok(());
+                show_health(machine).await?;
+                return invite::show_update(machine, address.short());
             }
+            invite::show_update(machine, address.short())?;
         }
+
         let mut backups = self.backup.as_slice();
         if status.me.is_none() {
             machine.status_when(LISTENING, |status| !status.rivals.is_empty()).await?;
-        } else if !status.bootstrap_on.is_empty() || status.is_stuck_joining() {
-            return Err(ExitError::failed(status.not_baking.unwrap_or_default()));
-        } else if status.may_fail.is_none() && status.nodes.len() > 1 {
-            let chain = recover::leave(machine, &self.add, &status, backups).await?;
-            recover::enroll(machine, &chain, std::mem::take(&mut backups)).await?;
+        } else if lacks_quorum(&status) {
+            recover::from_survivor(machine, &self.add, &status, std::mem::take(&mut backups)).await?;
         } else if status.nodes.len() > 1 && !status.keys.is_empty() {
-            recover::close(machine)?; // the others came back in time
+            recovery_files::archive(machine)?; // the others came back in time
+            if goal == Goal::Recovery && backups.is_empty() && status.old_nodes.is_empty() {
+                note("This cluster has a quorum, so there is nothing to recover.");
+                return next_steps::show_status(machine, &status);
+            }
         }
         if status.keys.is_empty() {
-            recover::remember(machine, std::mem::take(&mut backups))?;
+            recovery_files::store_backups(machine, std::mem::take(&mut backups))?;
         }
+
         match &self.add.secrets.signer {
             Some(choice @ Choice::VotesOnly) if status.nodes.len() > 1 && status.may_fail.is_some() => {
                 choice.apply(machine, &[], self.add.yes).await?;
-                return invite::show_summary(machine).await;
+                return show_health(machine).await;
             }
             Some(choice) if !status.keys.is_empty() => choice.apply_later(machine, self.add.yes).await?,
             Some(_) | None => {}
         }
-        let waiting = self.begin_to_sign(machine, answers, backups).await?;
+
+        let waiting = self.begin_to_sign(machine, goal, answers, backups).await?;
         machine.found_cluster().await?;
         self.grow(machine, waiting).await
+    }
+
+    /// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if the quorum is
+    /// back, or if a recovery is the only option left.
+    async fn rule_out_other_causes(&self, machine: &Machine, goal: Goal, has_moved: bool) -> Result<Status, ExitError> {
+        let status = machine.node()?.status().await?;
+        if status.removal_reported_by.is_some() && goal == Goal::Setup {
+            return Err(no_quorum(&status));
+        }
+
+        // As long as this node is at its original address, peers that have moved find it by themselves.
+        if !status.address_changed && !has_moved {
+            return Ok(status);
+        }
+        if !prompt::is_attended(self.add.yes) {
+            return Err(no_quorum(&status));
+        }
+
+        let has_new_address = reconnect::ask_for_addresses(machine, &status).await?;
+        let status = machine.status().await?;
+
+        // Someone who is in the middle of renumbering the nodes hasn't lost them.
+        let is_renumbering = has_new_address || has_moved && goal == Goal::Setup;
+        if lacks_quorum(&status) && is_renumbering {
+            return Err(ExitError::failed(
+                "this node has no quorum yet, so it is not signing.\n\
+                 Run `quorate setup` on each of the other nodes, which cannot start at a new address without it.\n\
+                 If that doesn't help, run `quorate check` here.",
+            ));
+        }
+        Ok(status)
     }
 
     /// Asks the first questions, and writes `node.toml`.
@@ -185,15 +237,16 @@ impl Setup {
 
     /// Starts the node, or creates one. A new cluster beside the old one would sign twice, so `--yes` is not enough for
     /// a machine that has been in one.
-    async fn start(&self, machine: &Machine, was_used: bool) -> Result<(), ExitError> {
+    async fn start(&self, machine: &Machine, goal: Goal, was_used: bool) -> Result<(), ExitError> {
         if was_used {
             let Some(why_not) = self.start_old(machine).await? else {
                 return Ok(());
             };
             note(&why_not);
             let next = "nothing was changed. To add this machine to your cluster, run `quorate invite`\n\
-                        on a node that works. If all are lost, run in a terminal: quorate setup --backup FILE";
-            if prompt::is_script() {
+                        on a node that works. If all are lost, run in a terminal: quorate recover --backup FILE";
+            let lacks_watermarks = self.backup.is_empty() && recovery_files::pending(machine).is_empty();
+            if prompt::is_script() || goal == Goal::Recovery && lacks_watermarks {
                 return Err(ExitError::failed(next));
             }
             let question = "Is that cluster gone for good? This machine then begins a new one.";
@@ -238,15 +291,17 @@ impl Setup {
         }
     }
 
-    /// Stores and enrolls the keys, unless that is done. Returns the answers if an old signer must stop first.
-    async fn begin_to_sign(
+    /// Stores and enrolls the keys, unless that is done. Returns the enrollment if it must wait for an old signer to stop.
+    async fn begin_to_sign<'a>(
         &self,
-        machine: &Machine,
+        machine: &'a Machine,
+        goal: Goal,
         answers: Option<Answers>,
         backups: &[PathBuf],
-    ) -> Result<Option<Answers>, ExitError> {
-        let (add, reports) = (&self.add, machine.node()?.keys().await?);
-        let files = [&recover::exports(machine), backups].concat();
+    ) -> Result<Option<PendingEnrollment<'a>>, ExitError> {
+        let add = &self.add;
+        let reports = machine.node()?.keys().await?;
+        let files = [&recovery_files::pending(machine), backups].concat();
         let old = (!files.is_empty()).then(|| read_backups(&files)).transpose()?;
         let mut policies = reports.keys.iter().filter_map(|key| key.enrolled.as_ref());
         let lacks = |key| policies.clone().any(|policy| !policy.policy.authorized_keys.contains(key));
@@ -257,50 +312,42 @@ impl Setup {
         }
         let is_done = policies.any(|policy| policy.policy.role != KeyRole::Companion);
         if self.no_key || old.is_none() && is_done {
-            return recover::close(machine).map(|()| None);
+            recovery_files::archive(machine)?;
+            return Ok(None);
         }
-        if let Some(old) = &old {
-            let status = machine.node()?.status().await?;
-            if status.me.is_some() {
-                check_new(&status, old)?;
-            }
-            check_off(old, &status).await?;
+
+        let status = machine.node()?.status().await?;
+        match &old {
+            Some(old) if status.me.is_some() => check_new(&status, old)?,
+            None if goal == Goal::Recovery => return Err(recover::needs_backup()),
+            Some(_) | None => {}
         }
-        let (chain, mut baker) = match answers {
+
+        let (chain, baker) = match answers {
             Some(answers) => answers,
             None => {
-                let chain = add.chain(machine).await?;
+                let chain = recover::working_octez_node(machine, add).await?;
                 let baker = Baker::ask(&chain, machine.config()?.baker, None).await?;
                 (chain, baker)
             }
         };
-        baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
-        add.check_rivals(machine, &baker.hashes()).await?;
-        let others = old.as_ref().map(|old| old.enabled()).unwrap_or_default();
-        add.secrets.store(machine, &mut baker, &others, add.yes).await?;
         if let Some(old) = old {
-            let mut lost = old.enabled();
-            lost.retain(|key| reports.enrolled(*key).is_none_or(|key| !key.enabled));
-            recover::ask_off("the old nodes", add.yes).await?;
-            recover::check_silent(&chain, &lost, add.yes).await?;
-            recover::check_levels(&old, &chain).await?;
-            add.check_rivals(machine, &lost).await?;
-            recover::enroll(machine, &chain, backups).await?;
-            for key in baker.hashes().iter().filter(|key| !lost.contains(key)) {
-                note(&format!("The backup lacks {key}. Run `quorate key add` now."));
-            }
+            recover::from_backups(machine, add, &old, &chain, baker).await?;
             return Ok(None);
         }
-        // Now, because the baker is stopped when the keys are enrolled.
-        baker.authorized = requests::authorized(machine, &baker, (&add.authorized_key, add.yes)).await?;
-        match add.is_free(machine, &chain, &baker).await? {
-            true => add.enroll(machine, &chain, &baker).await.map(|()| None),
-            false => Ok(Some((chain, baker))),
+
+        let Some(mut enrollment) = PendingEnrollment::prepare(machine, add, chain, baker).await? else {
+            return Ok(None);
+        };
+        if !enrollment.ask_if_old_signer_is_off().await? {
+            return Ok(Some(enrollment));
         }
+        enrollment.enroll().await?;
+        Ok(None)
     }
 
     /// Adds two machines to a single one, and gives them the keys.
-    async fn grow(&self, machine: &Machine, waiting: Option<Answers>) -> Result<(), ExitError> {
+    async fn grow(&self, machine: &Machine, waiting: Option<PendingEnrollment<'_>>) -> Result<(), ExitError> {
         let yes = self.add.yes;
         let mut used = None;
         if machine.status().await?.nodes.len() == 1 {
@@ -314,6 +361,7 @@ impl Setup {
             let invite = Invite { yes, ..Invite::default() };
             used = invite.invite(machine, &command.join(" ")).await?;
             if used.is_none() {
+                show_health(machine).await?;
                 return show_baker(machine, "When both have joined,", "");
             }
         }
@@ -332,10 +380,10 @@ impl Setup {
         // A yes in this run is also for the keys that wait for the old signer.
         let confirmed: Vec<_> =
             guests.iter().map(|guest| guest.member.fingerprint).filter(|_| waiting.is_some()).collect();
-        if let Some((chain, baker)) = waiting {
+        if let Some(mut enrollment) = waiting {
             let ready = format!("{} are ready. ", and(others.iter().map(|node| &node.name)));
-            self.add.wait_until_free(machine, &ready, &chain, &baker).await?;
-            self.add.enroll(machine, &chain, &baker).await?;
+            enrollment.wait_for_old_signer(&ready).await?;
+            enrollment.enroll().await?;
         }
         let sent = match failures.is_empty() {
             true => keys::send(machine, &confirmed, yes).await,
@@ -346,4 +394,9 @@ impl Setup {
         }
         show_baker(machine, "Now", "").and(sent)
     }
+}
+
+/// Returns whether this node belongs to a cluster of several nodes, and can't reach enough of them.
+fn lacks_quorum(status: &Status) -> bool {
+    status.may_fail.is_none() && status.nodes.len() > 1
 }

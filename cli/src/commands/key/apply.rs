@@ -3,16 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use node::admin::{KeyReports, check_no_token_has, key_set_to_deterministic};
+use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
 use tezos::PublicKey;
 
 use super::check;
-use super::silence::{Silence, warn_of_rivals};
+use super::silence::Silence;
+use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::{self, Step};
 use crate::keys_file::{self, DeclaredKey, warnings};
-use crate::local::old_signer;
-use crate::local::{AdminClient, output, with_node};
+use crate::local::{AdminClient, activated_key, output, with_node};
 
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct Args {
@@ -52,21 +53,25 @@ async fn apply(config: &Path, node: AdminClient, mut wanted: Vec<DeclaredKey>, y
         return Ok(());
     }
     check_plan(&node, &now, &steps).await?;
-    let enabled: Vec<_> = steps.iter().filter_map(Step::enables).collect();
-    old_signer::check_off(&[], &enabled, &now).await?;
-    warn_of_rivals(&node, &enabled).await?;
-    for line in steps.iter().flat_map(|step| &step.description) {
-        output::line(line);
-    }
-    let warnings = warnings::of(&now, steps.iter().map(|step| &step.command));
-    output::confirm_despite(&warnings, "Apply these changes?", yes)?;
+
+    let confirm = async || {
+        for line in steps.iter().flat_map(|step| &step.description) {
+            output::line(line);
+        }
+        let warnings = warnings::of(&now, steps.iter().map(|step| &step.command));
+        output::confirm_despite(&warnings, "Apply these changes?", yes)
+    };
+    let activated: Vec<_> = steps.iter().filter_map(|step| activated_key(&step.command)).collect();
+    let mut preflight = Preflight::new(&Config::load(config)?, EntryPoint::KeyCommand, yes)?;
+    let clearance = preflight.clear_with_prompt(&activated, confirm).await?;
+
     // The question may have been open for longer than the silent levels take.
     if !yes {
         keep_silent((config, &node), &now, &mut wanted).await?;
     }
     for step in plan::plan(&now, &wanted) {
         // Stops at the first refusal, because the later steps assume that this one has worked.
-        node.propose(step.command).await?;
+        clearance.propose(&node, step.command).await?;
         if let Some(title) = step.description.first() {
             output::line(&format!("done: {title}"));
         }

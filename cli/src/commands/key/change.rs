@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::commands::args::key_hash;
 use node::admin::{KeyPolicyReport, KeyReports};
 use node::cluster::{OutstandingGrants, OutstandingReason};
+use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::facts::RosterKey;
 use node::octez_node::OctezNode;
@@ -19,9 +20,9 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
 use super::super::args::PolicyArgs;
 use super::check;
-use super::silence::{Silence, warn_of_rivals};
+use super::silence::Silence;
+use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::{describe, warnings};
-use crate::local::old_signer;
 use crate::local::{output, with_node};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -156,11 +157,15 @@ impl Enable {
             let reports = node.keys().await?;
             let enrolled = args.enrolled(&reports)?;
             let mut generation = args.generation.unwrap_or(enrolled.generation);
-            old_signer::check_off(&[], &[key], &reports).await?;
-            warn_of_rivals(&node, &[key]).await?;
+
             let enable = OperatorCommand::Enable { key, generation };
             let question = format!("Sign with {key} again? No other signer may use this key.");
-            output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes)?;
+            let confirm = async || output::confirm_despite(&warnings::of(&reports, [&enable]), &question, args.yes);
+            let clearance = Preflight::new(&Config::load(file)?, EntryPoint::KeyCommand, args.yes)?
+                .with_octez_nodes(head.as_slice())
+                .clear_with_prompt(&[key], confirm)
+                .await?;
+
             // After the question, because it may have been open for long.
             if !enrolled.enabled {
                 let silence = Silence::find(file, &node, head.as_ref()).await?;
@@ -174,9 +179,9 @@ impl Enable {
                 output::note(&text);
             }
             let enable = OperatorCommand::Enable { key, generation };
-            let (committed, outstanding) = (node.propose(enable).await?, None);
+            let committed = clearance.propose(&node, enable).await?;
             if args.json {
-                return output::json(&ChangeOutput { committed, outstanding });
+                return output::json(&ChangeOutput { committed, outstanding: None });
             }
             output::line("done");
             check::print_missing(&node, &[key]).await;

@@ -7,8 +7,9 @@ use node::admin::{KeyPolicyReport, KeyReports};
 use node::config::Config;
 use node::exit::{Exit, ExitError};
 use node::octez_node::OctezNode;
+use raft_store::replica::Committed;
 use rules::command::{Edit, Enrollment, ImportedWatermark, OperatorCommand};
-use rules::state::{Chains, KeyRole, SignatureMode};
+use rules::state::{Chains, KeyRole};
 use tezos::printed::shell;
 use tezos::{Curve, Kind, LevelRound, PublicKey, PublicKeyHash, Round};
 
@@ -19,11 +20,12 @@ use super::check;
 use super::imported::{self, WatermarkSource};
 use super::shares::EXPERIMENTAL;
 use super::signer_files::now;
-use super::silence::{MARGIN, first_level, warn_of_rivals};
+use super::silence::{MARGIN, first_level};
+use crate::activation::{EntryPoint, Preflight};
 use crate::keys_file::plan::Step;
 use crate::keys_file::{self, warnings};
-use crate::local::old_signer::{self, OldSigner};
-use crate::local::{AdminClient, output, with_node};
+use crate::local::old_signer::OldSigner;
+use crate::local::{AdminClient, activated_key, output, with_node};
 use crate::migrate;
 
 #[derive(Debug, clap::Args)]
@@ -71,10 +73,9 @@ pub(in crate::commands) struct Args {
     json: bool,
 }
 
-/// How far above the head the first level is.
-///
 impl Args {
     pub(super) fn run(self, file: &Path) -> Result<(), ExitError> {
+        let config = Config::load(file)?;
         with_node(file, async |node| {
             let reports = node.keys().await?;
             let mut enrollments = self.enrollments(&reports).await?;
@@ -84,7 +85,7 @@ impl Args {
                 let enrolled = reports.enrolled(wanted.public_key.hash());
                 !enrolled.is_some_and(|enrolled| is_unchanged(enrolled, wanted))
             });
-            if self.head.is_some() && Config::load(file)?.octez_node.is_none() {
+            if self.head.is_some() && config.octez_node.is_none() {
                 output::note(
                     "note: with `octez_node` in node.toml, the nodes would look for another signer in these levels",
                 );
@@ -93,11 +94,7 @@ impl Args {
             if keys.iter().any(|key| reports.is_shared(*key)) {
                 output::note(EXPERIMENTAL);
             }
-            self.confirm(&node, &reports, &steps).await?;
-            let mut committed = Vec::new();
-            for step in steps {
-                committed.push(node.propose(step.command).await?);
-            }
+            let committed = self.commit(&config, &node, &reports, steps).await?;
             match committed.as_slice() {
                 [] if self.json => return output::json(&serde_json::json!({ "unchanged": true })),
                 [one] if self.json && keys.len() == 1 => return output::json(one),
@@ -178,11 +175,7 @@ impl Args {
                     ..Edit::default()
                 },
             };
-            if reports.is_shared(public_key.hash()) {
-                policy.role.get_or_insert(KeyRole::Consensus);
-                policy.signatures.get_or_insert(SignatureMode::Deterministic);
-                policy.authorized_keys.get_or_insert_with(|| reports.bakers_of(public_key.hash()).to_vec());
-            }
+            keys_file::add_threshold_defaults(&mut policy, public_key.hash(), reports);
             let enrolled = reports.enrolled(public_key.hash());
             let generation = enrolled.map_or(0, |enrolled| enrolled.generation);
             Enrollment {
@@ -194,19 +187,41 @@ impl Args {
         Ok(enrollments.collect())
     }
 
-    /// Checks the steps, shows them, and asks the operator.
-    async fn confirm(&self, node: &AdminClient, now: &KeyReports, steps: &[Step]) -> Result<(), ExitError> {
+    /// Commits the steps, once they have passed the preflight check and the operator has confirmed them.
+    async fn commit(
+        &self,
+        config: &Config,
+        node: &AdminClient,
+        now: &KeyReports,
+        steps: Vec<Step>,
+    ) -> Result<Vec<Committed>, ExitError> {
+        if steps.is_empty() {
+            return Ok(Vec::new());
+        }
+        if steps.len() > 1 {
+            check_plan(node, now, &steps).await?;
+        }
+
+        let keys: Vec<_> = steps.iter().filter_map(|step| activated_key(&step.command)).collect();
+        let clearance = Preflight::new(config, EntryPoint::KeyCommand, self.yes)?
+            .with_octez_nodes(self.head.as_slice())
+            .with_old_signers(&self.old_signer)
+            .clear_with_prompt(&keys, async || self.confirm(now, &steps))
+            .await?;
+
+        let mut committed = Vec::new();
+        for step in steps {
+            committed.push(clearance.propose(node, step.command).await?);
+        }
+        Ok(committed)
+    }
+
+    /// Shows the steps, and asks the operator to confirm them.
+    fn confirm(&self, now: &KeyReports, steps: &[Step]) -> Result<(), ExitError> {
         let question = match steps {
-            [] => return Ok(()),
             [_] => "Enroll this key? No other signer may sign with it.",
-            _ => {
-                check_plan(node, now, steps).await?;
-                "Enroll these keys? No other signer may sign with them."
-            }
+            _ => "Enroll these keys? No other signer may sign with them.",
         };
-        let keys: Vec<_> = steps.iter().filter_map(Step::enables).collect();
-        old_signer::check_off(&self.old_signer, &keys, now).await?;
-        warn_of_rivals(node, &keys).await?;
         for step in steps {
             step.description.iter().for_each(|line| output::note(line));
             if let OperatorCommand::Enroll(wanted) = &step.command

@@ -8,7 +8,6 @@ use node::keys::share::Holding;
 use tezos::Round;
 
 use super::shares::EXPERIMENTAL;
-use super::silence::warn_of_rivals;
 use crate::keys_file::describe;
 use crate::local::{output, with_node};
 
@@ -18,13 +17,16 @@ pub(super) fn run(file: &Path, json: bool) -> Result<(), ExitError> {
     if json {
         return output::json(&reports);
     }
-    let keys: Vec<_> = reports.keys.iter().map(|key| key.public_key_hash).collect();
-    let has_rival = with_node(file, async |node| warn_of_rivals(&node, &keys).await)?;
+    let mut rivals = with_node(file, async |node| node.status().await)?.facts.rivals;
+    rivals.retain(|rival| reports.keys.iter().any(|key| key.public_key_hash == rival.key));
+    for rival in &rivals {
+        output::note(&format!("WARNING: {rival}"));
+    }
     if reports.keys.is_empty() {
         output::line("no keys; create one with `quorate key generate`, or import one");
     }
     for key in &reports.keys {
-        print(key, has_rival.contains(&key.public_key_hash));
+        print(key, rivals.iter().any(|rival| rival.key == key.public_key_hash));
     }
     if reports.keys.iter().any(|key| key.shared.is_some()) {
         output::note(EXPERIMENTAL);

@@ -11,7 +11,7 @@ use node::octez_node::{OctezError, OctezNode};
 use rules::state::Chains;
 use tezos::{ChainId, Level, PublicKeyHash};
 
-use crate::local::{AdminClient, output};
+use crate::local::AdminClient;
 
 /// What is known for the silent levels.
 #[derive(Debug)]
@@ -24,19 +24,6 @@ pub(super) struct Silence {
     unwatched: Option<String>,
     /// The keys that another signer has used, and where.
     stopped: BTreeMap<PublicKeyHash, ChainId>,
-}
-
-/// Warns if another cluster says that it has one of these keys. Returns the keys for which one does.
-pub(super) async fn warn_of_rivals(
-    node: &AdminClient,
-    keys: &[PublicKeyHash],
-) -> Result<Vec<PublicKeyHash>, ExitError> {
-    let mut rivals = node.status().await?.facts.rivals;
-    rivals.retain(|rival| keys.contains(&rival.key));
-    for rival in &rivals {
-        output::note(&format!("WARNING: {rival}"));
-    }
-    Ok(rivals.iter().map(|rival| rival.key).collect())
 }
 
 impl Silence {
@@ -137,10 +124,10 @@ impl Silence {
 
 /// The old signer may have signed the next two levels, and the head may be 90 seconds old, which is 15
 /// levels on Mainnet. Twice that costs three minutes.
-pub(in crate::commands) const MARGIN: u32 = 30;
+pub(super) const MARGIN: u32 = 30;
 
 /// Returns a level that the old signer cannot have signed.
-pub(super) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
+pub(in crate::commands) async fn first_level(node: &OctezNode) -> Result<(ChainId, Level), OctezError> {
     let (chain, head) = node.head().await?;
     Ok((chain, Level::new(head.get().saturating_add(MARGIN)).unwrap_or(Level::MAX)))
 }

@@ -1,0 +1,96 @@
+//! The signs that something else may be signing with a key, and how to explain them.
+
+use std::fmt;
+
+use rules::names::Address;
+use status::Rival;
+use status::words::duration;
+
+/// A reason why activating a key could lead to double signing.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum Hazard {
+    /// A signer on this machine serves the key to others, or one named with `--old-signer` may still do so.
+    OldSigner(String),
+    /// Something listens where a signer would, but doesn't report the key.
+    UnknownListener(String),
+    /// A node at an address of the cluster being recovered still has the key.
+    OldNodeRunning(String),
+    /// Another cluster claims to have the key.
+    CompetingCluster(Rival),
+    /// The node at this address claims that this node's cluster has carried on without it.
+    ReportedRemoved(Address),
+    /// One of the latest blocks contains an attestation signed with the key.
+    RecentSignature { age_s: u64 },
+    /// No octez-node reports a current head.
+    OctezNodeUnavailable(String),
+    /// The octez-node doesn't serve the attestations in the latest blocks.
+    BlocksUnreadable(String),
+}
+
+impl Hazard {
+    /// Returns whether this is an earlier finding again, ignoring the details that change from one check to the next.
+    pub(super) fn repeats(&self, earlier: &Self) -> bool {
+        match (self, earlier) {
+            (Self::RecentSignature { .. }, Self::RecentSignature { .. })
+            | (Self::BlocksUnreadable(_), Self::BlocksUnreadable(_)) => true,
+            _ => self == earlier,
+        }
+    }
+
+    /// Returns the text for a command that continues despite this hazard.
+    pub(super) fn warning(&self) -> String {
+        // The signature is expected during a migration, and may be this cluster's own if the key was just disabled.
+        if let Self::RecentSignature { age_s } = self {
+            return format!(
+                "the chain shows that this key signed {} ago. If another signer did that, it must stay off",
+                duration(*age_s)
+            );
+        }
+        self.to_string()
+    }
+
+    /// Returns the text for a command that stops because of this hazard.
+    pub(super) fn refusal(&self) -> String {
+        match self {
+            Self::OldSigner(_) | Self::UnknownListener(_) | Self::OldNodeRunning(_) => {
+                format!("no key was activated: {self}")
+            }
+            Self::CompetingCluster(_) | Self::ReportedRemoved(_) => format!(
+                "no key was enrolled, because {self}.\n\
+                 If you are sure that this report is false, you can override it in a terminal, without --yes."
+            ),
+            Self::RecentSignature { .. } => format!(
+                "no key was activated.\n{self}\n\
+                 If that is your Quorate cluster, it still works: check the network, or run `quorate invite` there.\n\
+                 Otherwise, stop that signer for good, wait a minute, and run the same command again."
+            ),
+            Self::OctezNodeUnavailable(_) => {
+                format!("no key was activated.\n{self}\nTo use another octez-node, add --octez-node ADDRESS.")
+            }
+            Self::BlocksUnreadable(_) => format!(
+                "no key was activated.\n{self}\nUse another --octez-node, or run this in a terminal without --yes."
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Hazard {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OldSigner(text) | Self::UnknownListener(text) | Self::OldNodeRunning(text) => out.write_str(text),
+            Self::CompetingCluster(rival) => rival.fmt(out),
+            Self::ReportedRemoved(reporter) => write!(
+                out,
+                "the node at {} reports that your cluster still works, and has removed this node. \
+                 Run `quorate check` here",
+                reporter.short()
+            ),
+            Self::RecentSignature { age_s } => {
+                write!(out, "Another signer uses this key now: its last signature is {} old.", duration(*age_s))
+            }
+            Self::OctezNodeUnavailable(reason) | Self::BlocksUnreadable(reason) => {
+                write!(out, "The chain cannot show another signer: {reason}")
+            }
+        }
+    }
+}

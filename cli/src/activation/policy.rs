@@ -1,0 +1,94 @@
+//! Decides how each kind of command responds to each hazard. Nothing here performs I/O.
+
+use super::Hazard;
+
+/// The kind of command that is about to activate a key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum EntryPoint {
+    /// `key enroll`, `key enable` and `key apply`, where the operator plans the handover.
+    KeyCommand,
+    /// `cluster recover`.
+    ManualRecovery,
+    /// `setup`, `recover` and `key add`, where the operator relies on Quorate to plan it.
+    Guided,
+}
+
+/// Whether anybody is there to read a warning and answer a question.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Operator {
+    Present,
+    /// The command runs with `--yes`, or without a terminal.
+    Absent,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Response {
+    Refuse,
+    /// Continue only if the operator explicitly accepts this hazard.
+    Confirm,
+    Warn,
+}
+
+#[expect(clippy::match_same_arms, reason = "each row of the table has its own reason")]
+pub(super) const fn respond(hazard: &Hazard, entry_point: EntryPoint, operator: Operator) -> Response {
+    use EntryPoint::{Guided, KeyCommand, ManualRecovery};
+    use Response::{Confirm, Refuse, Warn};
+
+    match (hazard, entry_point, operator) {
+        (Hazard::OldSigner(_) | Hazard::OldNodeRunning(_), _, _) => Refuse,
+
+        // Any program can listen on a port that signers commonly use.
+        (Hazard::UnknownListener(_), _, _) => Warn,
+
+        // Anyone who can reach the peer port can make these claims, so they must not be able to lock the operator out.
+        (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), KeyCommand, _) => Warn,
+        (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Present) => Confirm,
+        (Hazard::CompetingCluster(_) | Hazard::ReportedRemoved(_), _, Operator::Absent) => Refuse,
+
+        // A gapless migration enrolls the key seconds after the old signer's last signature.
+        (Hazard::RecentSignature { .. }, KeyCommand, _) => Warn,
+        (Hazard::RecentSignature { .. }, ManualRecovery | Guided, _) => Refuse,
+
+        // These commands accept an explicit first level precisely so that they work without an octez-node.
+        (Hazard::OctezNodeUnavailable(_) | Hazard::BlocksUnreadable(_), KeyCommand | ManualRecovery, _) => Warn,
+        (Hazard::OctezNodeUnavailable(_), Guided, _) => Refuse,
+
+        // The operator is about to be asked whether the old signer is off, and can take the warning into account.
+        (Hazard::BlocksUnreadable(_), Guided, Operator::Present) => Warn,
+        (Hazard::BlocksUnreadable(_), Guided, Operator::Absent) => Refuse,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rules::names::Address;
+    use status::{Rival, Verdict};
+
+    use super::Response::{Confirm, Refuse, Warn};
+    use super::*;
+    use crate::local::old_signer::NO_KEY;
+
+    #[test]
+    fn every_entry_point_has_the_documented_response_to_every_hazard_r42() {
+        let rival = Rival { verdict: Verdict::Elsewhere, key: NO_KEY.parse().unwrap(), address: Address::default() };
+        let entry_points = [EntryPoint::KeyCommand, EntryPoint::ManualRecovery, EntryPoint::Guided];
+
+        // The hazard, the responses with an operator present, and the responses without one.
+        let table = [
+            (Hazard::OldSigner(String::new()), [Refuse; 3], [Refuse; 3]),
+            (Hazard::OldNodeRunning(String::new()), [Refuse; 3], [Refuse; 3]),
+            (Hazard::UnknownListener(String::new()), [Warn; 3], [Warn; 3]),
+            (Hazard::CompetingCluster(rival), [Warn, Confirm, Confirm], [Warn, Refuse, Refuse]),
+            (Hazard::ReportedRemoved(Address::default()), [Warn, Confirm, Confirm], [Warn, Refuse, Refuse]),
+            (Hazard::RecentSignature { age_s: 6 }, [Warn, Refuse, Refuse], [Warn, Refuse, Refuse]),
+            (Hazard::OctezNodeUnavailable(String::new()), [Warn, Warn, Refuse], [Warn, Warn, Refuse]),
+            (Hazard::BlocksUnreadable(String::new()), [Warn; 3], [Warn, Warn, Refuse]),
+        ];
+
+        for (hazard, present, absent) in table {
+            let responses = |operator| entry_points.map(|entry_point| respond(&hazard, entry_point, operator));
+            assert_eq!(responses(Operator::Present), present, "{hazard:?}");
+            assert_eq!(responses(Operator::Absent), absent, "{hazard:?}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Looks for hazards in other clusters and on the chain. Nothing here decides what to do about them.
+
+use futures_util::future::join_all;
+use node::cluster::card_at;
+use node::octez_node::OctezNode;
+use rules::lost_cluster::LostCluster;
+use rules::member::Member;
+use status::{LEVEL_S, Status};
+use tezos::PublicKeyHash;
+
+use super::Hazard;
+use crate::recovery::OldCluster;
+
+/// Returns what nodes outside this node's quorum have announced to it.
+pub(super) fn announcements(status: &Status, keys: &[PublicKeyHash]) -> Vec<Hazard> {
+    if let Some(reporter) = &status.removal_reported_by {
+        // That cluster also shows up as a competitor, with advice to switch it off, which would be wrong.
+        return vec![Hazard::ReportedRemoved(reporter.clone())];
+    }
+
+    let competitors = status.rivals.iter().filter(|rival| keys.contains(&rival.key));
+    competitors.cloned().map(Hazard::CompetingCluster).collect()
+}
+
+/// Contacts the last known address of every node in the cluster being recovered.
+pub(super) async fn old_nodes(old: &OldCluster, status: &Status) -> Vec<Hazard> {
+    let nodes = old.lost.values().flat_map(LostCluster::missing);
+    let probes = nodes.map(|(id, member)| old_node(id, member, old, status));
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+async fn old_node(id: u64, member: &Member, old: &OldCluster, status: &Status) -> Option<Hazard> {
+    let address = &member.address;
+    let (fingerprint, announcement) = card_at(address).await?;
+    let announcement = announcement.unwrap_or_default();
+
+    // The new cluster may reuse old addresses. A surviving node also runs this check before it leaves the old cluster.
+    let is_this_node = status.member.ends_with(&fingerprint.to_string());
+    let new_cluster = status.cluster_id.as_ref().filter(|cluster| **cluster != old.id);
+    let is_new_member = new_cluster.is_some() && announcement.cluster.map(hex::encode).as_ref() == new_cluster;
+    if is_this_node || is_new_member || !announcement.stopped.is_empty() {
+        return None;
+    }
+
+    let advice = if announcement.majority.is_empty() {
+        "look at its other nodes, switch it off permanently, then try again"
+    } else {
+        "that cluster works, so run `quorate invite` there to add this machine"
+    };
+    if old.voters.values().any(|voter| voter.fingerprint == fingerprint) {
+        return Some(Hazard::OldNodeRunning(format!("node {id} at {address} of the old cluster is running; {advice}")));
+    }
+
+    let claim = announcement.claims.iter().find(|claim| claim.enabled && old.keys.contains_key(&claim.key))?;
+    Some(Hazard::OldNodeRunning(format!(
+        "the node at {address} is in another cluster that has {}; {advice}. If that address is no longer yours, block it",
+        claim.key
+    )))
+}
+
+/// Searches the last minute of blocks for attestations by these keys.
+///
+/// Finding none doesn't prove that no other signer is running, because a small baker may have had no rights.
+pub(super) async fn chain(octez_node: &OctezNode, keys: &[PublicKeyHash]) -> Option<Hazard> {
+    let head = match octez_node.head().await {
+        Ok((_chain, head)) => head,
+        Err(error) => return Some(Hazard::OctezNodeUnavailable(error.to_string())),
+    };
+    let attested = match octez_node.last_attested(keys).await {
+        Ok(level) => level?,
+        Err(error) => return Some(Hazard::BlocksUnreadable(error.to_string())),
+    };
+
+    // The head contains the attestations for the level before it.
+    let levels_ago = head.get().saturating_sub(attested.get()).saturating_sub(1);
+    Some(Hazard::RecentSignature { age_s: u64::from(levels_ago).saturating_mul(LEVEL_S) })
+}

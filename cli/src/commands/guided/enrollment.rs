@@ -1,0 +1,171 @@
+//! Takes a baker's keys over from its old signer, for `quorate setup` and `quorate key add`.
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::time::Duration;
+
+use node::admin::KeyReports;
+use node::exit::ExitError;
+use node::octez_node::OctezNode;
+use rules::command::{Edit, OperatorCommand};
+use rules::state::{Chains, KeyRole};
+use status::BakerKey;
+use tezos::OperationName;
+use tokio::time::sleep;
+
+use super::baker::Baker;
+use super::keys::{self, Add};
+use super::requests;
+use crate::activation::{EntryPoint, Preflight};
+use crate::commands::args::KeyRef;
+use crate::commands::key::silence::first_level;
+use crate::keys_file;
+use crate::local::machine::Machine;
+use crate::local::octez::Program;
+use crate::local::output::note;
+use crate::local::wallets::Wallet;
+use crate::local::{prompt, terminal};
+
+const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Keys that are stored on this node but not enrolled yet. The old signer can keep baking in the meantime.
+pub(super) struct PendingEnrollment<'a> {
+    machine: &'a Machine,
+    octez_node: OctezNode,
+    baker: Baker,
+    preflight: Preflight,
+    yes: bool,
+}
+
+impl<'a> PendingEnrollment<'a> {
+    /// Stores those of the baker's keys that aren't enrolled yet. Returns `None` if there are none.
+    pub(super) async fn prepare(
+        machine: &'a Machine,
+        options: &Add,
+        octez_node: OctezNode,
+        mut baker: Baker,
+    ) -> Result<Option<Self>, ExitError> {
+        let yes = options.yes;
+        let reports = machine.node()?.keys().await?;
+        baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
+
+        let mut preflight =
+            Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?.with_octez_nodes(slice::from_ref(&octez_node));
+        preflight.check_other_clusters(&baker.hashes()).await?;
+
+        options.secrets.store(machine, &mut baker, &[], yes).await?;
+        if baker.keys.is_empty() {
+            return Ok(None);
+        }
+
+        // Ask now, because any later question would add to the baker's downtime.
+        baker.authorized = requests::authorized(machine, &baker, (&options.authorized_key, yes)).await?;
+        Ok(Some(Self { machine, octez_node, baker, preflight, yes }))
+    }
+
+    pub(super) fn keys(&self) -> &[BakerKey] {
+        &self.baker.keys
+    }
+
+    /// Returns whether both the chain and the operator say that the old signer has stopped.
+    pub(super) async fn ask_if_old_signer_is_off(&mut self) -> Result<bool, ExitError> {
+        let Some(signature) = self.preflight.signature_to_wait_for(&self.baker.hashes()).await? else {
+            return prompt::agrees(self.question(), self.yes).await;
+        };
+
+        prompt::remark(&format!(
+            "{signature}\nIf that is Quorate on another machine, stop here: this machine needs the line\n\
+             that `quorate setup` shows there. If it is your old signer, leave it on."
+        ));
+        Ok(false)
+    }
+
+    /// Tells the operator to stop the old signer, and waits until its signatures stop appearing on the chain.
+    pub(super) async fn wait_for_old_signer(&mut self, introduction: &str) -> Result<(), ExitError> {
+        note(&format!(
+            "\n{introduction}Now stop your baker, then the old signer for good.{}\n\
+             Waiting until the chain shows no signature for a minute...",
+            self.stop_instructions()
+        ));
+        while self.preflight.signature_to_wait_for(&self.baker.hashes()).await?.is_some() {
+            sleep(CHAIN_POLL_INTERVAL).await;
+        }
+
+        // Whatever was typed during the wait is not an answer to the next question.
+        if prompt::is_attended(self.yes) {
+            terminal::discard_input();
+        }
+        let declined = "the key is not enrolled. When the old signer is off, run the same command again.";
+        prompt::require(self.question(), self.yes, declined).await
+    }
+
+    /// Enrolls all keys with the same first level.
+    pub(super) async fn enroll(mut self) -> Result<(), ExitError> {
+        let hashes = self.baker.hashes();
+        let clearance = self.preflight.clear(&hashes).await?;
+        let chains = Chains::Listed([first_level(&self.octez_node).await?].into());
+
+        self.machine.found_cluster().await?;
+        let node = self.machine.node()?;
+        let reports = node.keys().await?;
+
+        // Companion keys go first, because an interrupted `setup` takes an enrolled consensus key to mean that it's done.
+        self.baker.keys.sort_by_key(|key| key.role != KeyRole::Companion);
+        for key in &self.baker.keys {
+            let public_key = KeyRef::Hash(key.hash).find(&reports)?;
+            let enrollment = keys_file::enrollment(public_key, chains.clone(), self.policy(key, &reports));
+            clearance.propose(&node, OperatorCommand::Enroll(Box::new(enrollment))).await?;
+        }
+
+        keys::show_first_level(self.machine, &self.octez_node, &hashes).await
+    }
+
+    fn policy(&self, key: &BakerKey, reports: &KeyReports) -> Edit {
+        let mut policy = Edit { role: Some(key.role), ..Edit::default() };
+
+        let can_sign_operations = match key.role {
+            KeyRole::Baker => true,
+            KeyRole::Consensus => !reports.is_shared(key.hash),
+            KeyRole::Companion => false,
+        };
+        if can_sign_operations {
+            policy.operations = Some([OperationName::FailingNoop].into());
+        }
+        if !self.baker.authorized.is_empty() {
+            policy.authorized_keys = Some(self.baker.authorized.clone());
+        }
+
+        keys_file::add_threshold_defaults(&mut policy, key.hash, reports);
+        policy
+    }
+
+    fn question(&self) -> &'static str {
+        if self.machine.signers().is_empty() {
+            "\nIf another signer uses this key, you get slashed. Is the old one off for good,\nalso after a reboot?"
+        } else {
+            "\nIf a baker has this key, or asks its device or another signer directly, you get slashed.\n\
+             Is each such way closed, also after a reboot?"
+        }
+    }
+
+    /// Lists the commands that stop the local programs that use these keys, bakers first.
+    fn stop_instructions(&self) -> String {
+        let keys = self.baker.hashes();
+        let own_signers = self.machine.signers();
+
+        let mut commands = BTreeSet::new();
+        for program in Program::all() {
+            let aliases = program.wallet.clone().and_then(|dir| Wallet(dir).aliases()).unwrap_or_default();
+            let has_key = aliases.iter().any(|alias| keys.contains(&alias.key));
+            let is_active = program.pid.is_some() || program.is_enabled;
+            if has_key && is_active && !program.is_one_of(&own_signers) {
+                commands.insert((!program.is_baker, program.stop()));
+            }
+        }
+
+        if commands.is_empty() {
+            return " This shows how, on their machine:\n    quorate connect --show".to_owned();
+        }
+        commands.iter().map(|(_, command)| format!("\n    {}", command.text())).collect()
+    }
+}

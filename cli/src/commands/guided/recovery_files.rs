@@ -1,0 +1,77 @@
+//! Keeps the watermarks of an unfinished recovery, so that it can resume after an error or an interruption.
+//!
+//! Without these files, the next `quorate setup` would create a cluster that knows nothing about the old nodes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use node::exit::ExitError;
+use raft_store::disk;
+
+use crate::commands::cluster::recover::read_each;
+use crate::local::machine::{Machine, run};
+use crate::local::output::note;
+
+const DIR: &str = "recovering";
+
+/// Distinguishes the backups that the operator supplied from the export of this machine's disk.
+const BACKUP_PREFIX: &str = "given-";
+
+/// Returns the files of an unfinished recovery.
+pub(super) fn pending(machine: &Machine) -> Vec<PathBuf> {
+    let files = fs::read_dir(machine.beside(DIR)).into_iter().flatten().flatten().map(|file| file.path());
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "json")).collect()
+}
+
+/// Returns whether the unfinished recovery began with a surviving node on this machine.
+pub(super) fn has_disk_export(machine: &Machine) -> bool {
+    pending(machine).iter().any(|file| !is_backup(file))
+}
+
+/// Exports the watermarks of the local node, which must be stopped.
+pub(super) fn export_disk(machine: &Machine) -> Result<(), ExitError> {
+    let dir = machine.beside(DIR);
+    disk::create_dir(&dir).map_err(ExitError::io)?;
+
+    let data_dir = machine.config()?.data_dir;
+    run(machine.quorate("watermarks export --out").arg(dir).arg("--data-dir").arg(data_dir))?;
+    Ok(())
+}
+
+/// Stores these backups in place of earlier ones. If there are none, the earlier ones stay in use.
+pub(super) fn store_backups(machine: &Machine, backups: &[PathBuf]) -> Result<(), ExitError> {
+    let dir = machine.beside(DIR);
+    let mut earlier = pending(machine);
+    earlier.retain(|file| is_backup(file));
+
+    if backups.is_empty() {
+        if !earlier.is_empty() {
+            note(&format!("This continues the recovery from the backups in {}.", dir.display()));
+        }
+        return Ok(());
+    }
+
+    let backups = read_each(backups)?;
+    disk::create_dir(&dir).map_err(ExitError::io)?;
+    for file in earlier {
+        disk::remove(&file).map_err(ExitError::io)?;
+    }
+    for (number, backup) in backups.iter().enumerate() {
+        let json = serde_json::to_vec(backup).map_err(ExitError::io)?;
+        disk::write_atomically(&dir.join(format!("{BACKUP_PREFIX}{number}.json")), &[&json]).map_err(ExitError::io)?;
+    }
+    Ok(())
+}
+
+/// Moves the files aside once the recovery is complete or no longer needed.
+pub(super) fn archive(machine: &Machine) -> Result<(), ExitError> {
+    let dir = machine.beside(DIR);
+    if !dir.exists() {
+        return Ok(());
+    }
+    disk::rename(&dir, &disk::free_path(&machine.beside("recovered-"))).map_err(ExitError::io)
+}
+
+fn is_backup(file: &Path) -> bool {
+    file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(BACKUP_PREFIX))
+}

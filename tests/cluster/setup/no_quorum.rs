@@ -1,0 +1,149 @@
+//! The causes of a missing quorum, and the remedy for each. A recovery is only the last of them.
+
+use node::admin::WatermarkExport;
+use serde_json::json;
+
+use super::site::{SCRIPT, Site};
+
+const FIRST_LEVEL: u32 = 8_012_371;
+
+fn replace(site: &Site, old: u8, new: u8, inviter: u8) {
+    let join = site.script(inviter, &format!("invite n{old} --yes")).unwrap();
+    site.script(new, &join.replace("quorate ", "")).unwrap();
+}
+
+#[test]
+fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
+    let site = Site::of_three();
+    (1..=3).for_each(|machine| site.kill(machine));
+
+    site.refuses(1, "setup --address 10.0.0.31 --yes", "quorate cluster address NAME ADDRESS");
+
+    // Running it again must not lead into a recovery, even though the other nodes aren't up yet.
+    let too_early = "
+        ... Where is n2 now? Address [10.0.0.2]: «10.0.0.31»
+          That is the address of n1, not of n2.
+        Where is n2 now? Address [10.0.0.2]: «»
+        Where is n3 now? Address [10.0.0.3]: «10.0.0.33»
+          n3 is not responding there yet. This node will keep trying.
+        quorate: this node has no quorum yet, ...";
+    site.run(1, "setup --address 10.0.0.31").ends(1, too_early);
+
+    let found = "... (yes/no): «yes» ... Where is n1 now? Address [10.0.0.1]: «10.0.0.31» Found n1. ...";
+    site.run(2, "setup --address 10.0.0.32").ends(0, found);
+    assert!(site.signs(32, FIRST_LEVEL));
+
+    site.script(3, "setup --address 10.0.0.33 --yes").unwrap();
+    site.until(2, "cluster status", "1 of 3 nodes may fail now");
+}
+
+#[test]
+fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
+    let site = Site::of_three();
+    site.script(3, "setup --address 10.0.0.23 --yes").unwrap();
+    site.stop(3);
+    site.stop(1);
+    site.start(1);
+    site.until(1, "cluster status", "n3 (10.0.0.23) does not answer");
+
+    let haproxy = site.sh(1, "curl --noproxy '*' -f http://10.0.0.1:7201/haproxy.cfg").unwrap();
+    assert!(haproxy.contains(&site.real("server n3 10.0.0.23:6732")), "{haproxy}");
+
+    for (machine, command) in [(1, "watermarks export"), (3, "watermarks export --data-dir data")] {
+        let export: WatermarkExport = serde_json::from_str(&site.script(machine, command).unwrap()).unwrap();
+        assert_eq!(export.voters[&3].address.to_string(), site.real("10.0.0.23:7101"), "{command}");
+    }
+}
+
+#[test]
+fn a_replaced_node_stops_when_a_peer_that_has_moved_confirms_its_removal() {
+    let site = Site::of_three();
+    site.kill(1);
+    site.until(2, "cluster status", "does not answer");
+    replace(&site, 1, 4, 2);
+    site.script(2, "setup --address 10.0.0.22 --yes").unwrap();
+    site.kill(3);
+
+    site.start(1);
+    site.until(1, "check", "This node was removed from its cluster, and can never return");
+    site.script(1, "erase --yes").unwrap();
+}
+
+#[test]
+fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node() {
+    let site = Site::of_three();
+    site.kill(1);
+    site.until(2, "cluster status", "does not answer");
+    replace(&site, 1, 4, 2);
+    replace(&site, 2, 5, 3);
+    site.kill(2);
+    site.kill(3);
+
+    // Only nodes that n1 has never heard of are left.
+    site.start(1);
+    site.until(1, "cluster status", "reports that n1 was removed");
+    let pid = site.pid(1);
+    for command in ["check", "setup --yes", "invite --yes"] {
+        let output = site.script(1, command).unwrap_err();
+        assert!(output.contains("quorate erase") && !output.contains("recover"), "{command}: {output}");
+    }
+    site.run(1, "erase").ends(1, "... (yes/no): «no» quorate: nothing was deleted.");
+    assert_eq!(site.pid(1), pid);
+
+    site.script(1, "erase --yes").unwrap();
+    assert!(!site.path(1, "data/keys").exists());
+    assert!(site.signs(4, FIRST_LEVEL));
+}
+
+#[test]
+fn recover_changes_nothing_without_a_lost_cluster() {
+    let site = Site::of_three();
+    site.run(1, "recover").ends(0, "This cluster has a quorum, so there is nothing to recover. ...");
+
+    // Unlike `setup`, it never enrolls the key from scratch.
+    let recover = "recover --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";
+    site.refuses(4, recover, "quorate recover --backup");
+    assert!(!site.path(4, "node.toml").exists());
+    site.script(4, "setup --no-key --octez-node 10.0.0.10 --yes").unwrap();
+    site.refuses(4, recover, "quorate recover --backup");
+    assert!(!site.signs(4, FIRST_LEVEL));
+
+    site.kill(2);
+    site.kill(3);
+    site.until(1, "check", "quorate recover");
+    site.refuses(1, "recover --yes", "only a person");
+    site.refuses(1, "erase --yes", "Only a person");
+}
+
+#[test]
+fn recover_replaces_a_lost_octez_node_and_ends_with_the_remaining_problems() {
+    let site = Site::new();
+    site.chain("ping/secret", &json!("OK"));
+    let join = site.script(1, &format!("{SCRIPT} --heartbeat-url http://10.0.0.10:8732/ping/secret")).unwrap();
+    for machine in [2, 3] {
+        site.script(machine, &join.replace("quorate ", "")).unwrap();
+    }
+    site.kill(2);
+    site.kill(3);
+    site.until(1, "cluster status", "reaches no majority");
+    site.sh(1, "sed -i '/^octez_node/s/10.0.0.10/10.0.0.11/' node.toml").unwrap();
+
+    let recover = site.run(1, "recover").play(
+        "... Address of another octez-node: «10.0.0.12» It does not answer ...
+        Address of another octez-node: «10.0.0.10» Saved as `octez_node` ...
+        (yes/no): «yes» ... (yes/no): «yes» ... Monitoring pings are off ... Waiting for them.",
+    );
+    for machine in [4, 5] {
+        site.script(machine, &recover.line()).unwrap();
+    }
+    recover.ends(
+        0,
+        "... (yes/no): «yes» All three machines have joined, ... but the cluster needs your attention.
+        1. Node 2 of the lost cluster ... forget 10.0.0.2:7101
+        ... Monitoring pings are off until you fix the first 2 problems, ...",
+    );
+    site.sh(5, "grep '^octez_node.*10.0.0.10' node.toml").unwrap();
+
+    site.script(1, "cluster forget --all --yes").unwrap();
+    site.run(1, "setup").ends(0, "All three machines are ready, ...");
+}

@@ -1,0 +1,167 @@
+//! Every command that can activate a key, against every hazard of the preflight check (R42).
+
+use std::sync::Arc;
+
+use node::admin::KeyReports;
+use serde_json::json;
+use test_kit::device::{Device, Model, Trouble};
+use tezos::SecretKey;
+
+use self::Outcome::{Refused, Warned};
+use super::site::{SCRIPT, Site};
+
+const ANSWERS: &str = "--octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";
+const ENROLL: &str = "key enroll $BAKER --chain NetXdQprcVkpaWU=8013000 --yes";
+const DISABLE: &str = "key disable $BAKER --yes";
+const KEYS_FILE: &str = r#"
+[[key]]
+public_key = "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav"
+chains = { NetXdQprcVkpaWU = 8013000 }
+"#;
+
+/// What a script should see, including a part of the message.
+#[derive(Clone, Copy, Debug)]
+enum Outcome {
+    Refused(&'static str),
+    Warned(&'static str),
+}
+
+struct Expected {
+    guided: Outcome,
+    cluster_recover: Outcome,
+    key_commands: Outcome,
+}
+
+fn has_enabled_key(site: &Site) -> bool {
+    let reports: KeyReports = serde_json::from_str(&site.script(1, "key list --json").unwrap()).unwrap();
+    reports.keys.iter().filter_map(|key| key.enrolled.as_ref()).any(|key| key.enabled)
+}
+
+/// Runs a command on machine 1, checks its outcome, and leaves the key inactive.
+#[track_caller]
+fn expect(site: &Site, command: &str, outcome: Outcome) {
+    match (outcome, site.script(1, &format!("{command} 2>&1"))) {
+        (Refused(text), Err(output)) => {
+            assert!(output.contains(text), "{command}: {output}");
+            assert!(!has_enabled_key(site), "{command} failed, but activated the key");
+        }
+        (Warned(text), Ok(output)) => {
+            let warnings = output.lines().filter(|line| line.starts_with("WARNING") && line.contains(text));
+            assert_eq!(warnings.count(), 1, "{command}: {output}");
+            assert!(has_enabled_key(site), "{command} did not activate the key");
+            site.script(1, DISABLE).unwrap();
+        }
+        (_, result) => panic!("{command}: expected {outcome:?}, but got {result:?}"),
+    }
+}
+
+/// Tries all entry points on machine 1. `set_hazard` lifts the hazard for the preparations in between.
+fn check_entry_points(site: &Site, set_hazard: impl Fn(bool), expected: &Expected) {
+    set_hazard(false);
+    site.script(4, SCRIPT).unwrap();
+    site.copy_backup(4, &[1]);
+    site.kill(4);
+    site.script(1, "setup --no-key --octez-node 10.0.0.10 --baker $BAKER --yes").unwrap();
+    site.script(1, "key import --file key").unwrap();
+    site.write(1, "keys.toml", KEYS_FILE);
+
+    set_hazard(true);
+    for command in ["setup", "key add", "setup --backup backup", "recover --backup backup", "recover"] {
+        expect(site, &format!("{command} {ANSWERS}"), expected.guided);
+    }
+    let recover = "cluster recover --watermarks backup --first-level NetXdQprcVkpaWU=8013000 --yes";
+    expect(site, recover, expected.cluster_recover);
+    expect(site, "key apply keys.toml --yes", expected.key_commands);
+    expect(site, ENROLL, expected.key_commands);
+
+    set_hazard(false);
+    site.script(1, ENROLL).unwrap();
+    site.script(1, DISABLE).unwrap();
+
+    set_hazard(true);
+    expect(site, "key enable $BAKER --yes", expected.key_commands);
+    expect(site, "key apply keys.toml --yes", expected.key_commands);
+}
+
+/// Starts a signer with the baker's key on one of the ports that the preflight check probes.
+fn start_old_signer(site: &Site) -> Arc<Device> {
+    let key = SecretKey::parse(&site.real("$SECRET")).unwrap();
+    Device::start(Model::OctezSigner, "http://127.0.0.1:20090", [key].into())
+}
+
+#[test]
+fn every_entry_point_refuses_beside_a_local_signer_r42() {
+    test_kit::in_private_network(|| {
+        let site = Site::new();
+        let signer = start_old_signer(&site);
+        let set_hazard = |is_on: bool| signer.state().trouble = (!is_on).then_some(Trouble::Off);
+
+        let refused = Refused("127.0.0.1:20090 still answers with");
+        let expected = Expected { guided: refused, cluster_recover: refused, key_commands: refused };
+        check_entry_points(&site, set_hazard, &expected);
+
+        // Now it only accepts connections, as any other program on that port might.
+        set_hazard(false);
+        expect(&site, ENROLL, Warned("if that is your old signer, stop it"));
+    });
+}
+
+#[test]
+fn only_key_commands_continue_beside_a_competing_cluster_r42() {
+    // The remaining two nodes keep announcing themselves to the address of machine 1.
+    let site = Site::of_three();
+    site.reinstall(1);
+
+    let text = "the cluster of the node at";
+    let expected = Expected { guided: Refused(text), cluster_recover: Refused(text), key_commands: Warned(text) };
+    check_entry_points(&site, |_| (), &expected);
+
+    let recover = site.run(1, "cluster recover --watermarks backup");
+    recover.ends(0, "... Continue anyway? (yes/no): «yes» ... Type yes to continue: «yes» ... enrolled: ...");
+    assert!(has_enabled_key(&site));
+}
+
+#[test]
+fn only_key_commands_continue_after_a_recent_signature_r42() {
+    let site = Site::new();
+    let refused = Refused("Another signer uses this key now");
+    let expected = Expected { guided: refused, cluster_recover: refused, key_commands: Warned("this key signed") };
+    check_entry_points(&site, |is_on| site.attested(is_on), &expected);
+}
+
+#[test]
+fn only_guided_scripts_refuse_when_blocks_are_unreadable_r42() {
+    let site = Site::new();
+    let oversized = json!("x".repeat(2 << 20));
+    let set_hazard = |is_on| if is_on { site.chain("operations/0", &oversized) } else { site.attested(false) };
+
+    let text = "The chain cannot show another signer";
+    let expected = Expected { guided: Refused(text), cluster_recover: Warned(text), key_commands: Warned(text) };
+    check_entry_points(&site, set_hazard, &expected);
+}
+
+#[test]
+fn only_guided_commands_need_a_synced_octez_node_r42() {
+    let site = Site::new();
+    let set_hazard =
+        |is_on: bool| site.chain("is_bootstrapped", &json!({ "bootstrapped": !is_on, "sync_state": "synced" }));
+
+    let warned = Warned("The chain cannot show another signer");
+    let expected = Expected { guided: Refused("is not synced"), cluster_recover: warned, key_commands: warned };
+    check_entry_points(&site, set_hazard, &expected);
+}
+
+#[test]
+fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42() {
+    test_kit::in_private_network(|| {
+        let site = Site::of_three();
+        site.kill(2);
+        site.kill(3);
+        site.until(1, "cluster status", "reaches no majority");
+
+        let recover = site.run(1, "recover").play("... (yes/no): «yes» ... (yes/no):");
+        let _signer = start_old_signer(&site);
+        recover.ends(1, "«yes» quorate: no key was activated: another signer at 127.0.0.1:20090 ...");
+        assert!(!site.path(1, "data/old-node-1").exists(), "the node has left its cluster");
+    });
+}
