@@ -12,6 +12,7 @@ mod http;
 mod judge;
 mod lab;
 mod machine;
+mod old_signer;
 mod person;
 mod plan;
 mod run;

@@ -14,11 +14,13 @@ const ROUNDS: usize = 12;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Advice {
     Start,
+    StopOldSigner,
     UpdateBalancer,
     SendKey,
     Enable,
     AddKey,
     Setup,
+    Recover,
     SetupBackup,
     /// Run `invite` on this machine, or on any that works.
     Invite(Option<u8>),
@@ -50,6 +52,9 @@ fn advice_at((before, rest): (&str, &str)) -> Option<Advice> {
         () if begins(&["quorate key enable"]) => Advice::Enable,
         () if begins(&["quorate key add", "quorate key enroll"]) => Advice::AddKey,
         () if begins(&["quorate setup --backup", "\"Two nodes are lost\""]) => Advice::SetupBackup,
+        () if begins(&["quorate recover --backup", "\"Recover from quorum loss\""]) => Advice::SetupBackup,
+        () if begins(&["quorate recover"]) => Advice::Recover,
+        () if begins(&["Stop it permanently"]) => Advice::StopOldSigner,
         // It prints the same line as `invite`.
         () if begins(&["quorate setup"]) && before.ends_with("more machines, run:") => Advice::Invite(None),
         () if begins(&["quorate setup"]) => Advice::Setup,
@@ -98,6 +103,12 @@ impl Person<'_> {
             Advice::SendKey if lab.is_shared => return self.split_again(machine),
             Advice::AddKey if lab.is_shared => return self.enroll_shared(machine, None),
             Advice::SetupBackup if lab.is_shared => return self.recover_shared(&backup),
+            Advice::StopOldSigner => {
+                self.old_signers.remove(&machine.number);
+                return Ok(());
+            }
+            Advice::Recover if lab.is_shared => return self.run_guided(machine, "recover").map(drop),
+            Advice::Recover => return self.run_guided(machine, &format!("recover {}", lab.key_option())).map(drop),
             Advice::Setup => return self.setup(machine),
             Advice::SetupBackup => return self.setup_from(machine, &backup),
             Advice::Invite(there) => return self.invite_missing(machine, there),
@@ -170,7 +181,7 @@ impl Person<'_> {
                 break;
             };
             // "Switch it off, then try again."
-            if let Advice::SwitchOff(_) = advice {
+            if let Advice::SwitchOff(_) | Advice::StopOldSigner = advice {
                 tried.clear();
             }
             tried.push((advice, number));
@@ -189,7 +200,7 @@ impl Person<'_> {
     fn all_advice(&mut self) -> io::Result<Vec<(Advice, u8)>> {
         let machines = &self.lab.machines;
         if !machines.iter().any(|machine| machine.config().exists()) {
-            return Ok(vec![(Advice::SetupBackup, 1)]); // docs/operations.md
+            return Ok(vec![(Advice::SetupBackup, 1)]); // docs/recovery.md
         }
         let checked: Vec<_> = thread::scope(|scope| {
             let threads: Vec<_> = machines.iter().map(|it| scope.spawn(|| check(it))).collect();

@@ -11,6 +11,7 @@ use super::chain::{FIRST_LEVEL, HOST};
 use super::command::{self, Said, join_line};
 use super::lab::Lab;
 use super::machine::Machine;
+use super::old_signer::OldSigner;
 use super::safe::Safe;
 use super::step::{Step, Steps, Verb};
 use super::view::{self, list, text};
@@ -22,11 +23,13 @@ pub(super) struct Person<'a> {
     pub(super) safe: Safe<'a>,
     /// The error of the last command on each machine.
     pub(super) errors: BTreeMap<u8, String>,
+    /// The old signers that are running, by machine.
+    pub(super) old_signers: BTreeMap<u8, OldSigner>,
 }
 
 impl<'a> Person<'a> {
     pub(super) fn new(lab: &'a Lab) -> io::Result<Self> {
-        Ok(Self { lab, safe: Safe::new(lab)?, errors: BTreeMap::new() })
+        Ok(Self { lab, safe: Safe::new(lab)?, errors: BTreeMap::new(), old_signers: BTreeMap::new() })
     }
 
     pub(super) fn play(&mut self, steps: &Steps) -> io::Result<()> {
@@ -67,6 +70,7 @@ impl<'a> Person<'a> {
             }
             Verb::Unplug => machine.change(|state| state.is_unplugged = true)?,
             Verb::Firewall => machine.change(|state| state.has_firewall = true)?,
+            Verb::OldSigner => self.start_old_signer(machine)?,
             Verb::Reinstall => self.erase(machine)?,
             Verb::Restore => {
                 self.errors.remove(&machine.number);
@@ -132,15 +136,19 @@ impl<'a> Person<'a> {
 
     /// Runs `quorate` without a terminal.
     pub(super) fn run(&mut self, machine: &Machine, words: &str) -> io::Result<Said> {
-        let said = command::script(&machine.line(words))?;
+        let said = self.watch_activation(machine, || command::script(&machine.line(words)))?;
         self.read(machine, words, &said);
         Ok(said)
     }
 
     fn run_setup(&mut self, machine: &Machine, options: &str) -> io::Result<Said> {
-        let words = format!("{} {options}", self.setup_words());
-        let said = command::terminal(&machine.line(&words))?;
-        self.read(machine, &words, &said);
+        self.run_guided(machine, &format!("{} {options}", self.setup_words()))
+    }
+
+    /// Runs a guided command in a terminal.
+    pub(super) fn run_guided(&mut self, machine: &Machine, words: &str) -> io::Result<Said> {
+        let said = self.watch_activation(machine, || command::terminal(&machine.line(words)))?;
+        self.read(machine, words, &said);
         self.join(machine, &said, &[], "")?;
         Ok(said)
     }

@@ -77,6 +77,10 @@ pub(super) fn of_seed(seed: u64, has_earlier: bool) -> Steps {
     while plan.last_label() < length {
         plan.draw();
     }
+    // Last, so that the steps before it are the same with or without it.
+    if plan.dice.chance(500) {
+        plan.bridge_outage();
+    }
     // With other dice and the label 0, so that the other steps of a seed do not depend on it.
     if !is_shared && !begins_earlier && Dice::new(seed, RngStream::Plan, 1).chance(300) {
         plan.steps.insert(0, Step { label: 0, verb: Verb::Devices, machines: vec![3], at: 0 });
@@ -124,6 +128,21 @@ impl Plan {
             machines.extend(self.some(&others, guests));
             self.add(verb, machines);
         }
+    }
+
+    /// Adds an outage that the operator bridges with their old signer, and a recovery on the same machine.
+    fn bridge_outage(&mut self) {
+        let machines = self.some(&self.all.clone(), if self.is_shared { &[3] } else { &[1] });
+        let Some(&bridge) = machines.first() else { return };
+
+        self.add(Verb::Off, self.on.iter().copied().filter(|machine| *machine != bridge).collect());
+        let has_survivor = !self.is_shared && self.used.contains(&bridge) && self.dice.chance(500);
+        if !has_survivor {
+            self.add(Verb::Reinstall, vec![bridge]);
+        }
+
+        self.add(Verb::OldSigner, vec![bridge]);
+        self.add(if has_survivor { Verb::Setup } else { Verb::SetupBackup }, machines);
     }
 
     /// Returns the machines that a verb makes sense for, and how many of them it may get.

@@ -23,6 +23,8 @@ pub(super) enum Verb {
     SetupBackup,
     /// Runs `cluster recover` with the last backup at `@`.
     Recover,
+    /// Starts another signer with the key. It runs until the operator is advised to stop it.
+    OldSigner,
     /// Runs `invite`. The other machines join.
     Invite,
     /// Replaces a node by hand with the second machine.

@@ -25,7 +25,11 @@ pub(crate) const SCHEDULES: [&str; 10] = [
 pub(crate) const SCENARIO_SEED: &str = "11";
 
 /// The name and the steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random steps.
-pub(crate) const OPERATORS: [(&str, &str); 6] = [
+pub(crate) const OPERATORS: [(&str, &str); 7] = [
+    (
+        "an old signer bridges the outage, and is still running during the recovery",
+        "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
+    ),
     (
         "both machines with devices are lost, and return",
         "0 devices 3; 1 script 1,2,3; 2 wait 1; 3 off 1,2; 4 setup 3; 5 wait 1",
@@ -105,6 +109,7 @@ const LONG: &[&str] = &[
     "e2e::keys::hsm_outages::every_key",
     "e2e::cluster::replace_nodes::a_replacement_survives",
     "e2e::cluster::setup::drill::",
+    "e2e::cluster::setup::no_quorum::",
     "e2e::cluster::setup::later::the_last_machine",
     "e2e::compatibility::upgrade::",
     "e2e::status::witness::runs::",
