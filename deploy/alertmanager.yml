@@ -1,4 +1,5 @@
-# Sends the alerts in quorate.rules.yaml to your phone with Telegram, and to your mailbox. Replace the values in capitals.
+# Example Alertmanager configuration for quorate.rules.yaml. It sends urgent alerts to Telegram and
+# the rest by email. Replace the uppercase placeholders, the chat ID and the example.com addresses.
 route:
   receiver: mailbox
   group_by: [alertname]
@@ -6,13 +7,13 @@ route:
   group_interval: 1m
   repeat_interval: 12h
   routes:
-    # You lose rewards now, or soon.
+    # These alerts mean that you are losing rewards or are about to.
     - matchers: ['severity="page"']
       receiver: phone
-      # In case you did not hear it.
+      # Notify again in case the first message goes unnoticed.
       repeat_interval: 30m
 
-# If the majority is lost, these say nothing new.
+# Suppress alerts that are only side effects of losing quorum.
 inhibit_rules:
   - source_matchers: [alertname="QuorateNoLeader"]
     target_matchers: ['alertname=~"QuorateNodeNotReady|QuorateNoNodeMayFail"']
@@ -21,7 +22,7 @@ inhibit_rules:
 receivers:
   - name: phone
     telegram_configs:
-      # @BotFather creates a bot and its token. @userinfobot knows your chat id.
+      # In Telegram, get a bot token from @BotFather and your chat ID from @userinfobot.
       - bot_token: BOT_TOKEN
         chat_id: 1234567
         parse_mode: ""

@@ -1,10 +1,11 @@
 #!/bin/sh
-# Starts compose.yaml, creates a cluster with a test key, and asks for an attestation each second until you press Ctrl-C.
+# Starts compose.yaml, creates a cluster with a test key, and requests an attestation every second
+# until you press Ctrl-C.
 #
 #   make deb && deploy/compose.sh
 set -eu
 cd "$(dirname "$0")"
-# The key `bootstrap1` of every Tezos sandbox, which everybody knows.
+# This is the publicly known `bootstrap1` key from the Tezos sandbox.
 secret=unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh
 key=tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx
 

@@ -1,7 +1,9 @@
-# Three Quorate nodes, HAProxy, Prometheus and Grafana on one machine, to try Quorate. compose.sh starts them. Needs Docker Compose 2.23.1 or newer.
-# Do not bake with it: if the machine fails, all nodes fail.
+# A single-machine demo with three Quorate nodes, HAProxy, Prometheus and Grafana. Start it with
+# compose.sh, using Docker Compose 2.23.1 or later. Don't use it for baking, because the machine is
+# a single point of failure.
 #
-# `make test-compose` runs this file with podman, and with HAProxy and Prometheus from Debian. Grafana was never run.
+# `make test-compose` tests this file with Podman and Debian's builds of HAProxy and Prometheus. The
+# Grafana service is untested.
 
 name: quorate
 
@@ -31,7 +33,7 @@ x-node: &node
       END
       [ -e /var/lib/quorate/identity ] || quorate init
       exec quorate node
-  # Longer than a node needs to finish its requests and to transfer leadership.
+  # Leave time to finish in-flight requests and transfer leadership.
   stop_grace_period: 15s
 
 services:
@@ -89,7 +91,8 @@ configs:
       apiVersion: 1
       datasources: [{ name: Prometheus, type: prometheus, url: "http://prometheus:9090", isDefault: true }]
 
-# The nodes have fixed addresses, so that HAProxy finds them after a restart. The other containers get theirs from `ip_range`.
+# The nodes use static addresses so that HAProxy can still reach them after a restart. The other
+# containers are assigned addresses from `ip_range`.
 networks:
   default:
     ipam: { config: [{ subnet: 10.73.0.0/24, ip_range: 10.73.0.128/25 }] }

@@ -1,9 +1,12 @@
-# Three Quorate nodes on three machines of a Kubernetes cluster. docs/by-hand.md has the commands.
+# Runs three Quorate nodes on separate machines in a Kubernetes cluster. See docs/by-hand.md for the
+# setup steps.
 #
-# We ran the pods with podman, not on a Kubernetes cluster. The rest was only validated, with the schemas of Kubernetes 1.37.
+# This file hasn't been tested on a real Kubernetes cluster. The pods were run with Podman, and the
+# other resources were only validated against the Kubernetes 1.37 schemas.
 #
-# The nodes decide together what may be signed. So nothing here is needed for safety: neither the services nor the disruption budget.
-# Only the volumes matter. Never restore one from a snapshot: replace the node, as docs/operations.md says.
+# The nodes prevent double signing themselves, without relying on the Services or the disruption
+# budget, but they do rely on their volumes. Never restore a volume from a snapshot, because that
+# rolls back its high watermarks. Replace the node instead (see docs/operations.md).
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: quorate }
@@ -11,19 +14,20 @@ spec:
   replicas: 3
   serviceName: quorate-peers
   selector: { matchLabels: { app: quorate } }
-  # A new cluster needs all nodes at the same time.
+  # Bootstrapping a cluster requires all of its nodes to be running.
   podManagementPolicy: Parallel
-  # With `Parallel`, a rolling update stops a second pod while one is down. So you delete one pod at a time, as docs/by-hand.md says.
+  # With `Parallel`, a rolling update can stop a second pod while one is already down, which loses
+  # quorum. To upgrade, delete one pod at a time as described in docs/by-hand.md.
   updateStrategy: { type: OnDelete }
   template:
     metadata: { labels: { app: quorate } }
     spec:
-      # One failed machine must not stop two nodes.
+      # Spread the pods so that a machine failure takes down at most one node.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: quorate } } }
-      # Longer than `drain_wait_ms` and the requests in progress.
+      # Leave time for `drain_wait_ms` and for in-flight requests to finish.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       securityContext:
@@ -31,11 +35,13 @@ spec:
         runAsUser: 732
         runAsGroup: 732
         fsGroup: 732
-        # Otherwise, Kubernetes lets the group read all files at each start, and Quorate refuses such key files.
+        # By default, Kubernetes makes every file group-readable at each start, and Quorate rejects
+        # key files with those permissions.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       initContainers:
-        # Writes the configuration, and waits until you run `quorate init` here. A node that has lost its disk waits too, until you replace it.
+        # Writes the configuration, then waits for you to run `quorate init` in this container. A
+        # node that has lost its disk also waits here until you replace it.
         - name: init
           image: quorate
           command: [sh, -euc]
@@ -49,7 +55,7 @@ spec:
 
               [signer]
               listen = "0.0.0.0:6732"
-              allow_plain_http = "anyone"  # the NetworkPolicy below limits this
+              allow_plain_http = "anyone"  # restricted by the NetworkPolicy below
 
               [ops]
               listen = "0.0.0.0:7201"
@@ -59,10 +65,10 @@ spec:
               password_credential = "password"
 
               [times]
-              drain_wait_ms = 5000  # Kubernetes notices later than HAProxy that a node shuts down
+              drain_wait_ms = 5000  # Kubernetes is slower than HAProxy to detect a shutdown
               END
               until [ -e /var/lib/quorate/identity ]; do sleep 1; done
-              sleep 1  # `quorate init` still prints its line
+              sleep 1  # let `quorate init` finish printing its output
           env: &env [{ name: CREDENTIALS_DIRECTORY, value: /run/secrets/quorate }]
           volumeMounts: &mounts
             - { name: data, mountPath: /var/lib/quorate }
@@ -75,34 +81,34 @@ spec:
           env: *env
           volumeMounts: *mounts
           securityContext: *sandbox
-          # Whether the node can get a signature, from itself or from the leader.
+          # A node is ready if it can sign or can forward requests to the leader.
           readinessProbe: { httpGet: { path: /readyz, port: 7201 }, periodSeconds: 1, failureThreshold: 2 }
-          # Fails only if the process hangs. A restart does not help against anything else.
+          # This probe fails only if the process hangs, because a restart fixes nothing else.
           livenessProbe: { httpGet: { path: /livez, port: 7201 }, initialDelaySeconds: 60 }
-          # Without a request, Kubernetes stops this pod first if the machine is overloaded.
+          # Pods without resource requests are the first to be evicted from an overloaded machine.
           resources: { requests: { cpu: 500m, memory: 512Mi } }
       volumes:
         - { name: config, emptyDir: {} }
-        # Passwords of key files and PINs of HSMs.
+        # Key file passwords and HSM PINs.
         - { name: secrets, secret: { secretName: quorate, defaultMode: 0400 } }
   volumeClaimTemplates:
-    # A disk, not NFS: Quorate refuses file systems that may lose a synced write.
+    # Use block storage, not NFS. Quorate rejects file systems that might lose synced writes.
     - metadata: { name: data }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 10Gi } } }
 ---
-# Names for the nodes, such as quorate-0.quorate-peers.
+# Gives each node a stable DNS name, such as quorate-0.quorate-peers.
 apiVersion: v1
 kind: Service
 metadata: { name: quorate-peers }
 spec:
   clusterIP: None
   selector: { app: quorate }
-  # The nodes must find each other before they are ready.
+  # Nodes can't become ready until they have found each other.
   publishNotReadyAddresses: true
   ports: [{ name: peers, port: 7101 }, { name: ops, port: 7201 }]
 ---
-# The address for your baker: http://quorate:6732. A service cannot repeat a request, so a baker misses the one that a node was answering when it
-# failed. HAProxy with haproxy.cfg repeats it.
+# Point your baker at http://quorate:6732. A Service doesn't retry, so a request is lost if its node
+# fails while handling it. For retries, use HAProxy with haproxy.cfg.
 apiVersion: v1
 kind: Service
 metadata: { name: quorate }
@@ -110,7 +116,7 @@ spec:
   selector: { app: quorate }
   ports: [{ name: signer, port: 6732 }]
 ---
-# Maintenance may stop one node at a time.
+# Preserves quorum during maintenance by allowing only one eviction at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: { name: quorate }
@@ -118,7 +124,8 @@ spec:
   maxUnavailable: 1
   selector: { matchLabels: { app: quorate } }
 ---
-# Who may ask for signatures: pods with the label `quorate-client: "true"`. Check that your cluster enforces these policies.
+# Only pods labeled `quorate-client: "true"` can request signatures. Make sure that your cluster
+# enforces network policies, because otherwise any pod can.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: { name: quorate }

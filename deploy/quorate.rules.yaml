@@ -1,18 +1,20 @@
-# Prometheus alerts for a Quorate cluster. Scrape port 7201 of each node with one job for all nodes of a cluster:
+# Prometheus alerting rules for Quorate. Scrape port 7201 on every node, using one job per cluster.
+# The job name must contain "quorate":
 #
 #   scrape_configs:
 #     - job_name: quorate
 #       static_configs: [{ targets: ["n1:7201", "n2:7201", "n3:7201"] }]
 #
-# The rules work with scrape intervals of up to a minute.
+# The rules support scrape intervals of up to one minute.
 #
-# `severity: page` wakes you up, because you lose rewards now or soon. `severity: ticket` can wait until the morning.
+# Alerts with `severity: page` need immediate attention, because your rewards or stake are at risk.
+# Those with `severity: ticket` can wait until morning. docs/runbook.md explains each alert.
 groups:
   - name: quorate
     interval: 15s
     rules:
       - alert: QuorateNoLeader
-        # A node is not ready if no majority follows its leader.
+        # A node is only ready while its leader has a quorum.
         expr: max by (job) (quorate_ready) == 0 or max by (job) (up{job=~".*quorate.*"}) == 0
         for: 30s
         labels: { severity: page }
@@ -28,7 +30,8 @@ groups:
           description: Find that signer and switch it off permanently. `quorate cluster status` shows the proof, and how to continue.
 
       - alert: QuorateRival
-        # The last minutes count, so that a node that calls now and then causes one page.
+        # Look back 10 minutes so that a competing cluster that connects intermittently fires the
+        # alert only once.
         expr: max by (job) (max_over_time(quorate_rivals[10m])) > 0
         labels: { severity: page }
         annotations:
@@ -43,7 +46,7 @@ groups:
           description: Each further double signature costs more of your stake. Find the other signer now, and switch it off.
 
       - alert: QuorateDeactivated
-        # Needs `octez_node` in node.toml.
+        # Requires `octez_node` in node.toml.
         expr: max by (job) (quorate_problem{code="deactivated"}) == 1
         labels: { severity: page }
         annotations:
@@ -51,8 +54,10 @@ groups:
           description: It gets no rights until you register it again. `quorate cluster status` has the command.
 
       - alert: QuorateSignsNothing
-        # The first part notices a busy baker within a minute, the second one a baker that rarely has rights. They leave out
-        # what is expected, which is refusals until the first level of a new key or for the slower of two bakers, and what has its own alert.
+        # The 2-minute window detects a busy baker's outage within a minute, and the 30-minute
+        # window covers bakers that rarely have rights. Both exclude problems that have their own
+        # alert, as well as expected refusals: requests below a new key's first level, and requests
+        # from the slower of two redundant bakers.
         expr: |
           (
             sum by (job) (increase(quorate_refusals_total{reason!~"below_first_level|conflict|malformed|other_baker"}[2m]))
@@ -71,14 +76,15 @@ groups:
           description: Your baker sends requests and gets no signature. `quorate cluster status` says why, and what to do.
 
       - alert: QuorateBakerStopped
-        # Fewer keys sign now than in the hour before. Only keys that signed in almost every minute count: for others, five
-        # minutes without rights are normal. The level in a watermark rises with each signature.
+        # Fires when fewer keys are signing than in the previous hour, judging by their attestation
+        # watermarks. The baseline only includes keys that signed nearly every minute, because five
+        # minutes without rights is normal for a smaller baker.
         expr: |
           (
             sum by (job) (changes(max by (job, key) (quorate_watermark_level{kind="attestation"})[3m:15s]) > bool 0)
               < sum by (job) (changes(max by (job, key) (quorate_watermark_level{kind="attestation"})[1h:1m] offset 4m) > bool 50)
             or
-            # It continues to fire when the last signature is more than an hour ago.
+            # Keep firing after the last signature has left the one-hour window.
             sum by (job) (changes(max by (job, key) (quorate_watermark_level{kind="attestation"})[3m:15s])) == 0
               and on (job) ALERTS{alertname="QuorateBakerStopped"}
           )
@@ -94,7 +100,8 @@ groups:
             the nodes.
 
       - alert: QuorateMissesAttestations
-        # Needs `octez_node` in node.toml. It waits for the alerts that know the reason, and stays silent after them.
+        # Requires `octez_node` in node.toml. The delay lets more specific alerts fire first, and
+        # they suppress this one for an hour.
         expr: |
           sum by (job, key) (increase(quorate_missed_attestations_total[1h])) > 30
             and sum by (job, key) (increase(quorate_missed_attestations_total[5m])) > 0
@@ -151,7 +158,7 @@ groups:
           description: Start it before the next cycle begins. If it has a nonce, you lose that cycle's rewards for attestations.
 
       - alert: QuorateNewProtocol
-        # Needs `octez_node` in node.toml.
+        # Requires `octez_node` in node.toml.
         expr: max by (job) (quorate_problem{code="new_protocol"}) == 1
         labels: { severity: ticket }
         annotations:
@@ -183,7 +190,8 @@ groups:
           description: A node is down, stores nothing, cannot be reached or lacks a key. `quorate cluster status` names it. Restart no other node.
 
       - alert: QuorateNodeDown
-        # If the nodes hear from each other, the target is an old address, and QuorateNotMonitored fires.
+        # If all nodes can reach each other, the scrape target is probably out of date, and
+        # QuorateNotMonitored fires instead.
         expr: up{job=~".*quorate.*"} == 0 unless on (job) max by (job) (quorate_raft_silent_peers) == 0
         for: 2m
         labels: { severity: ticket }
@@ -210,7 +218,7 @@ groups:
 
       - alert: QuorateKeyMissing
         expr: quorate_keys_usable < quorate_keys_enabled unless quorate_votes_only == 1
-        # Long enough for a node that starts to open its HSM.
+        # Give a starting node time to open its HSM.
         for: 15s
         labels: { severity: ticket }
         annotations:
@@ -226,7 +234,8 @@ groups:
           description: A disk, a machine or the network is too slow. `quorate cluster status` shows the time of the last fsync.
 
       - alert: QuorateSlow
-        # A forwarded signature needs three round trips, a lost packet two more, and each bucket is twice as wide as the last.
+        # The threshold grows with network latency. A forwarded request takes three round trips, a
+        # lost packet adds two, and histogram buckets double in width, which inflates the estimate.
         expr: |
           histogram_quantile(0.99, sum by (job, le) (rate(quorate_request_duration_seconds_bucket{path!="for_peer"}[5m])))
             > 0.5 + 8 * clamp(max by (job) (quantile_over_time(0.5, quorate_raft_peer_round_trip_seconds[5m])) or 0 * max by (job) (quorate_raft_term), 0, 0.3)
@@ -238,7 +247,7 @@ groups:
             `quorate_stage_duration_seconds` shows which part is slow: "commit" is the disks and the network, "sign" is the HSM.
 
       - alert: QuorateFailures
-        # QuorateNoLeader has these already.
+        # QuorateNoLeader already covers the excluded reasons.
         expr: sum by (job, reason) (rate(quorate_failures_total{reason!~"no_leader|not_leader"}[5m])) > 0.01
         for: 5m
         labels: { severity: ticket }
@@ -247,7 +256,7 @@ groups:
           description: Quorate neither signed nor refused them. The log of the leader has the reason.
 
       - alert: QuorateNotAsked
-        # Needs `octez_node` in node.toml. 300 levels are half an hour on Mainnet.
+        # Requires `octez_node` in node.toml. On Mainnet, 300 levels take half an hour.
         expr: |
           max by (job) (quorate_chain_head_level) > 0
             and max by (job) (quorate_chain_head_level) - max by (job) (quorate_watermark_level) > 300
@@ -301,7 +310,8 @@ groups:
           description: Its log has the reason. Check the UPS and the setting `power` in node.toml.
 
       - alert: QuorateClockWrong
-        # Asks only nodes that agree with another one: a node with a wrong clock accuses all others.
+        # A node with a wrong clock sees every peer as skewed, so only use measurements from nodes
+        # that agree with at least one peer.
         expr: |
           min by (job, peer) (
             abs(quorate_clock_offset_seconds)

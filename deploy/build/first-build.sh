@@ -1,8 +1,9 @@
 #!/bin/sh
-# The first build: compiles RocksDB and the Rust crates at the same time, and shows its progress in one line. Does nothing once
-# RocksDB is in the cache. Cargo shows any error again when it builds the rest.
+# Speeds up the first build by compiling RocksDB and the Rust crates in parallel, with a one-line
+# progress display. Does nothing once RocksDB is cached. Cargo errors are ignored here, because the
+# main build reports them again.
 #
-#   deploy/build/first-build.sh --package quorate   which crates to compile; cargo's own options
+#   deploy/build/first-build.sh --package quorate   arguments are passed to `cargo build`
 set -eu
 cd "$(dirname "$0")/../.."
 ROCKSDB_LIB_DIR=$(deploy/rocksdb.sh --path)
@@ -13,13 +14,13 @@ logs=$(mktemp -d)
 trap 'kill -- -$rocksdb -$crates 2>/dev/null || true; rm -rf "$logs"' EXIT
 trap 'exit 130' HUP INT TERM
 
-# The final crates are compiled one after another, so they go first and RocksDB takes the cores that they leave.
+# The last crates compile sequentially, so give Rust priority and let RocksDB use the idle cores.
 setsid nice -n 10 deploy/rocksdb.sh >"$logs/rocksdb" 2>&1 &
 rocksdb=$!
 CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=80 setsid cargo build --locked --lib "$@" >"$logs/crates" 2>&1 &
 crates=$!
 
-# A terminal shows one line that changes; a log gets a line every 30 seconds.
+# Update the line in place on a terminal. Otherwise, print a new line every 30 seconds.
 if [ -t 1 ]; then every=1 end='\r'; else every=30 end='\n'; fi
 if [ -n "${ROCKSDB_UNOPTIMIZED:-}" ]; then minutes=3; else minutes=7; fi
 start=$(date +%s)

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Writes the pages of the package to a directory, with the files that they link to. All are in one directory there, so their links have no
-# path. Fails if a link leads nowhere.
+# Copies the manual and the files that it links to into one flat directory for packaging, and
+# rewrites the links to match. Fails if a link is broken.
 #
 #   deploy/build/package-docs.sh DIRECTORY
 set -eu

@@ -1,10 +1,12 @@
 #!/bin/sh
-# Makes cargo compile our crates again if it last compiled another copy of the sources. All copies share the compiled files, and cargo
-# compares only times. So an unpacked archive would get the programs of the other copy, and its tests would look for their data there.
+# Forces Cargo to rebuild our crates if the last build came from a different checkout. All checkouts
+# share one target directory, and Cargo only compares timestamps. Without this script, an unpacked
+# source archive would reuse another checkout's binaries, whose tests read their data from there.
 set -eu
 cd "$(dirname "$0")/../.."
 mkdir -p "$CARGO_TARGET_DIR"
-# Cargo writes this only into a directory that it creates. The fault tests find the directory by it.
+# The fault-injection tests locate the target directory by this file, but Cargo only writes it when
+# it creates the directory itself.
 echo 'Signature: 8a477f597d28d172789f06886806bc55' >"$CARGO_TARGET_DIR/CACHEDIR.TAG"
 
 copy="$(stat --format '%W %i' .) $PWD"

@@ -1,4 +1,4 @@
-"""Builds what a baker downloads. The bytes depend only on the commit and the toolchain.
+"""Builds the release artifacts reproducibly: the output depends only on the commit and the toolchain.
 
 python3 deploy/build/release all DIRECTORY      everything that this machine can build
 python3 deploy/build/release native DIRECTORY   one Debian package; `amd64` or `arm64` names another processor
@@ -20,7 +20,7 @@ from program import CPUS, NATIVE, Program, run
 
 @contextmanager
 def attempt(what: str, missing: list[str]) -> Iterator[None]:
-    """Notes a failure, so that the rest is still built."""
+    """Records a failure instead of raising it, so that the remaining artifacts are still built."""
     print(f"building {what}", flush=True)
     try:
         yield
@@ -52,7 +52,7 @@ def build_all(native: Program, files: packages.Files, out: Path) -> list[str]:
 
 def main(what: str, out: Path) -> None:
     os.umask(0o022)
-    # An archive of git gives each file the time of its commit.
+    # `git archive` sets every file's modification time to the commit time.
     is_clone = Path(".git").exists()
     time = run("git", "log", "-1", "--no-show-signature", "--format=%ct") if is_clone else int(Path("Cargo.toml").stat().st_mtime)
     os.environ.update(SOURCE_DATE_EPOCH=str(time), LC_ALL="C.UTF-8", TZ="UTC")
@@ -70,7 +70,7 @@ def main(what: str, out: Path) -> None:
         print("This copy differs from its commit, so these files may differ from those of a release.")
     if missing:
         print(*missing, sep="\n", file=sys.stderr)
-        # A release must be whole.
+        # Fail in CI so that an incomplete release is never published.
         sys.exit(1 if os.environ.get("CI") else 0)
 
 

@@ -1,4 +1,4 @@
-"""Lists what is in the program, under which licenses, and what has built it."""
+"""Lists the binary's dependencies, their licenses and the tools that built it."""
 
 import json
 import re
@@ -9,10 +9,10 @@ from urllib.parse import quote
 
 from program import CPUS, metadata, run, target
 
-# The Debian packages of which the container image has files.
+# Debian packages that contribute files to the container image.
 IN_IMAGE = ("ca-certificates", "coreutils", "dash", "libacl1", "libc6", "libgcc-s1", "libpcre2-8-0", "libselinux1", "libstdc++6", "tar")
 
-# The Debian packages whose code ends up in a file of the release, or that write one.
+# Debian packages that contribute code to a release artifact or are used to build one.
 TOOLS = re.compile(
     r"(binutils|gcc-\d+|g\+\+-\d+)(-\w+-linux-gnu)?|(libc6|libc6-dev|linux-libc-dev|libgcc-s1|libstdc\+\+6)(-\w+-cross)?"
     r"|libclang1-\d+|dpkg|liblzma5|zlib1g|python3|" + "|".join(map(re.escape, IN_IMAGE))
@@ -29,7 +29,7 @@ def rust_version() -> str:
 
 @cache
 def crates() -> list[Any]:
-    """Returns the crates of others that are linked, for any processor. The metadata also has those of the tests."""
+    """Returns the third-party crates linked on any architecture, without the test dependencies that the metadata includes."""
     targets = [f"--target={target(arch)}" for arch in CPUS]
     tree = run("cargo", "tree", "--locked", "--color=never", "--package=quorate", "--edges=normal,no-proc-macro", "--prefix=none", *targets)
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
@@ -38,7 +38,7 @@ def crates() -> list[Any]:
 
 
 def component(name: str, version: str, purl: str, license: str) -> dict[str, Any]:
-    # Old crates write a slash.
+    # Older crates separate alternative licenses with a slash.
     licenses = [{"expression": re.sub(r" ?/ ?", " OR ", license)}]
     return {"type": "library", "bom-ref": purl, "name": name, "version": version, "purl": purl, "licenses": licenses}
 
@@ -61,7 +61,7 @@ def bill() -> str:
 
 
 def licenses() -> str:
-    """Returns each text once, after the names of all that it applies to."""
+    """Returns each distinct license text once, preceded by the components that use it."""
     apache = Path("LICENSE").read_text(encoding="utf-8").strip()
     users = {apache: [f"quorate {version()}", f"the standard library of Rust {rust_version()}"]}
     for crate in crates():

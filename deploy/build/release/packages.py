@@ -30,7 +30,7 @@ WRITABLE = ("etc/quorate", "var/lib/quorate", "var/lib/quorate-backups", "tmp")
 
 
 def common_files(native: Program) -> Files:
-    """Returns everything below /usr but the program, which writes its own manual pages and completions."""
+    """Returns the files under /usr except the binary, which is run to generate the man pages and completions."""
     files = {LICENSES: licenses().encode()}
     with TemporaryDirectory() as directory:
         run(native.path, "package-files", directory)
@@ -100,14 +100,14 @@ def deb(program: Program, files: Files, out: Path) -> None:
 
 
 def image(native: Program, files: Files, out: Path) -> None:
-    """Writes an archive for `docker load`. It has no base image, because such a one changes from day to day."""
+    """Writes an archive for `docker load`. It uses no base image, because a changing base would break reproducibility."""
     # For compose.yaml, kubernetes.yaml, `kubectl cp`, and commands as root.
     tools = ["/bin/sh", "/bin/cat", "/bin/sleep", "/bin/tar", "/usr/bin/id"]
     # `LD_PRELOAD` and `LD_LIBRARY_PATH` would bring other libraries into the image.
     libraries = re.findall(r"(/\S+) \(0x", run("ldd", native.path, *tools, env={}))
     notices = [f"/usr/share/doc/{name}/copyright" for name in IN_IMAGE]
     notices += [f"/usr/share/common-licenses/{name}" for name in ("GPL-2", "GPL-3", "LGPL-2.1", "MPL-2.0")]
-    # The bundle in /etc also has the authorities that only this machine trusts.
+    # Avoid the bundle in /etc, which includes any CAs added locally on the build machine.
     authorities = sorted(Path("/usr/share/ca-certificates/mozilla").iterdir())
     layer = tar(
         below("usr", native, files)
@@ -130,5 +130,5 @@ def image(native: Program, files: Files, out: Path) -> None:
     }
     manifest = [{"Config": "config.json", "RepoTags": [f"quorate:{version()}"], "Layers": ["layer.tar"]}]
     whole = {"config.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode(), "layer.tar": layer}
-    # Debian 12's podman has refused a compressed one.
+    # Leave the archive uncompressed, because Podman on Debian 12 rejected a compressed one.
     (out / f"quorate-{version()}-image-{native.arch}.tar").write_bytes(tar(whole))

@@ -1,4 +1,4 @@
-"""Compiles the program, without a trace of the machine that does it."""
+"""Compiles the binary without embedding any details of the build machine."""
 
 import json
 import os
@@ -11,11 +11,11 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-# Debian's name of each processor, and that of the compilers.
+# Maps Debian architecture names to the names that compilers use.
 CPUS = {"amd64": "x86_64", "arm64": "aarch64"}
 NATIVE = "arm64" if platform.machine() == "aarch64" else "amd64"
 
-# The variables with which a developer changes what a compiler writes.
+# Environment variables that would let a developer's settings change the compiler output.
 OWN_SETTINGS = re.compile(r"CARGO_(PROFILE_.*|INCREMENTAL)|ROCKSDB_.*|(TARGET_|HOST_)?(CC|CXX|CFLAGS|CXXFLAGS)(_.*)?")
 
 
@@ -34,11 +34,11 @@ def metadata() -> Any:
 
 
 def neutral_paths() -> dict[str, str]:
-    """Returns what replaces each directory in the texts of panics."""
+    """Maps build directories to the paths that replace them in panic messages."""
     commit = re.findall(r"commit-hash: (\w+)", run("rustc", "-vV"))[0]
     return {
         metadata()["target_directory"]: "/target",
-        # The name that it has where Rust's sources are not installed.
+        # Match the path that rustc uses when the rust-src component isn't installed.
         run("rustc", "--print", "sysroot") + "/lib/rustlib/src/rust": f"/rustc/{commit}",
         **{str(Path(crate["manifest_path"]).parents[1]): "/crates" for crate in metadata()["packages"] if crate["source"]},
     }
@@ -70,9 +70,10 @@ class Program:
         return Program(arch, Path(metadata()["target_directory"], target(arch), "release/quorate"))
 
     def depends(self) -> str:
-        """Returns the oldest libraries that have its symbols. Those of the machine that builds it may be newer."""
+        """Returns the minimum library versions that provide the binary's symbols. The build machine's may be newer."""
         needs = run("readelf", "--version-info", self.path)
         libc, libcxx = (max(map(int, re.findall(rf"Name: {name}\.(\d+)", needs))) for name in (r"GLIBC_2", r"GLIBCXX_3\.4"))
-        # GCC 12 has brought 3.4.30, GCC 13 has brought 3.4.31 and 3.4.32, and each later one has brought one more.
+        # GCC 12 introduced 3.4.30, GCC 13 added 3.4.31 and 3.4.32, and each later release adds one
+        # more.
         gcc = {31: "13.1", 32: "13.2"}.get(libcxx, str(max(12, libcxx - 19)))
         return f"libc6 (>= 2.{libc}), libgcc-s1, libstdc++6 (>= {gcc})"
