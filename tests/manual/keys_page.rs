@@ -78,13 +78,13 @@ async fn key_files_are_locked_to_the_tpm_r32() {
         return;
     };
     machine.store(Curve::Bls12_381, "quorate key import");
-    let (create, give) = (step("**1. Create the password"), step("**2. Give it"));
+    let (create, give) = (step("### 1. Create the password"), step("### 2. Re-encrypt"));
     // Without a TPM, nothing changes.
     machine.refuses(&format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{give})"), "/dev/tpmrm0");
     machine.paste("systemctl is-active quorate");
     machine.paste(create);
     machine.try_paste(&give.replace("systemctl daemon-reload", "false")).unwrap_err();
-    machine.paste(&[create, give, step("**3. Delete")].concat());
+    machine.paste(&[create, give, step("### 3. Delete")].concat());
     machine.store(Curve::Ed25519, "quorate key import");
     machine.signs_with(2).await;
     machine.refuses("runuser -u quorate -- quorate key generate p256", "as root");
@@ -98,13 +98,13 @@ async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
     let Some(machine) = installed().await else {
         return;
     };
-    for words in ["**1. Store the PIN", "A TPM is an HSM", "**3. Create a token", "**4. Add"] {
+    for words in ["### 1. Store the PIN", "**For a TPM", "### 3. Create a token", "### 4. Add"] {
         machine.paste(step(words));
     }
-    machine.store(Curve::Bls12_381, step("### Seal"));
+    machine.store(Curve::Bls12_381, step("## Seal"));
     machine.paste("grep rsa-oaep /var/lib/quorate/sealed/* && quorate key generate p256 --keystore 2");
     machine.paste("openssl ecparam -genkey -noout -name prime256v1 -out $HSM/key.pem");
-    machine.paste(step("A TPM imports"));
+    machine.paste(step("## Import a tz3"));
     machine.signs_with(3).await;
 }
 
@@ -113,24 +113,24 @@ async fn an_hsm_gets_keys_in_every_way_of_the_page() {
     let Some(machine) = installed().await else {
         return;
     };
-    for words in ["**1. Store the PIN", "SoftHSM is for", "**3. Create a token", "**4. Add", "### Create a key"] {
+    for words in ["### 1. Store the PIN", "**For SoftHSM", "### 3. Create a token", "### 4. Add", "### 1. Generate"] {
         machine.paste(step(words));
     }
-    machine.store(Curve::Bls12_381, step("### Seal"));
-    machine.store(Curve::Ed25519, step("### Import"));
+    machine.store(Curve::Bls12_381, step("## Seal"));
+    machine.store(Curve::Ed25519, step("## Import a tz1"));
     // A second token stands for the other machine.
     machine.paste(
         "as_node softhsm2-util --init-token --free --label other --so-pin 1234 --pin $(cat $HSM/pin) &&
         sed 's/^token = .*/token = \"other\"/' /etc/quorate/node.toml >/other.toml",
     );
     let elsewhere = |words| machine.paste(&step(words).replace("quorate", "quorate -c /other.toml"));
-    let said = elsewhere("On each other machine");
+    let said = elsewhere("### 2. Request");
     machine.paste(&format!("FINGERPRINT={}", said.split_whitespace().nth(1).unwrap()));
-    machine.paste(step("encrypt the key for that request"));
-    elsewhere("On the other machine, store");
-    machine.paste(step("When all have it"));
+    machine.paste(step("### 3. Wrap"));
+    elsewhere("### 4. Store the copy");
+    machine.paste(step("### 5. Lock"));
     // A repeated step wipes nothing.
-    machine.paste(step("**3. Create a token"));
+    machine.paste(step("### 3. Create a token"));
 
     // systemd copies a credential at each start, and the node still knows that this PIN has worked.
     machine.paste(
