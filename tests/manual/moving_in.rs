@@ -32,16 +32,16 @@ fn local<'a>(name: &'a str, key: &'a SecretKey) -> (&'a str, &'a SecretKey, Stri
 fn prepare(bakery: &Bakery, variables: &str) {
     bakery.paste(&format!("{}YES=--yes NODE=127.0.0.2 {variables}", step("Set these variables")));
     assert_eq!(bakery.attest(1), "501 old");
-    bakery.paste(step("**1. Import"));
+    bakery.paste(step("### 1. Import"));
     assert_eq!(bakery.attest(1), "502 old");
-    bakery.refuses(&step("**3. Enroll").replace("sleep 60", ""), "the baker may still run");
-    bakery.paste(step("**2. Stop the baker"));
+    bakery.refuses(&step("### 3. Enroll").replace("sleep 60", ""), "the baker may still run");
+    bakery.paste(step("### 2. Stop the baker"));
 }
 
 /// Checks that a reader who has not stopped the old signer gets no further.
 fn refuses_old_signer(bakery: &Bakery) {
     for old_url in ["$OLD_URL", "", "unix:/mistyped"] {
-        let enroll = format!("(OLD_URL={old_url}\n{})", step("**3. Enroll"));
+        let enroll = format!("(OLD_URL={old_url}\n{})", step("### 3. Enroll"));
         bakery.refuses(&enroll, "still answers with");
     }
     bakery.paste("echo 502 >/chain/level; touch $WALLET/*");
@@ -49,16 +49,16 @@ fn refuses_old_signer(bakery: &Bakery) {
 
 /// Follows the rest of the page. The baker loses the 10 levels that it announces.
 fn finish(bakery: &Bakery) {
-    let said = bakery.paste(step("**3. Enroll"));
+    let said = bakery.paste(step("### 3. Enroll"));
     assert!(!said.to_lowercase().contains("warning"), "{said}");
     // A baker with other keys is not started.
-    if let Err(said) = bakery.try_paste(step("**4. Connect")) {
+    if let Err(said) = bakery.try_paste(step("### 4. Connect")) {
         assert!(said.contains("1. Your baker octez-baker.service is off"), "{said}");
         bakery.paste("grep payouts $WALLET/secret_keys && systemctl start octez-baker");
     }
     assert!(bakery.attest(-10).starts_with("502 lost: 409"));
     assert_eq!(bakery.attest(11), "513 quorate");
-    let said = bakery.paste(step("**5. Check"));
+    let said = bakery.paste(step("### 5. Check"));
     assert!(said.contains("your baker gets signatures"), "{said}");
     bakery.paste("! pgrep -a octez-signer && ! find /etc/systemd /home -path '*.wants/octez-signer*' | grep .");
 }
@@ -66,9 +66,9 @@ fn finish(bakery: &Bakery) {
 /// Follows the way back, after the baker was stopped.
 fn move_back(bakery: &Bakery) {
     bakery.paste("mkdir -p $OLD; touch -d yesterday $OLD/attestation_high_watermarks");
-    bakery.try_paste(step("**5. Start")).unwrap_err();
+    bakery.try_paste(step("### 5. Start")).unwrap_err();
     bakery.paste("rm $OLD/attestation_high_watermarks; ! systemctl is-active $SIGNER $BAKER");
-    for words in ["**2. Disable", "**3. Export", "**5. Start"] {
+    for words in ["### 2. Disable", "### 3. Export", "### 5. Start"] {
         bakery.paste(step(words));
     }
     assert!(bakery.attest(1).ends_with(" old"));
@@ -96,8 +96,8 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
     bakery.paste(step("For a system service"));
     finish(&bakery);
 
-    bakery.paste(step("**1. Stop the baker and"));
-    bakery.refuses(step("**3. Export"), "still enabled");
+    bakery.paste(step("### 1. Stop the baker and"));
+    bakery.refuses(step("### 3. Export"), "still enabled");
     move_back(&bakery);
     bakery.refuses("quorate key enable $KEY --yes", "still answers with");
     let exported = bakery.paste("tr -d ' ' <$OLD/attestation_high_watermarks");
@@ -144,8 +144,8 @@ async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
     prepare(&bakery, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
     finish(&bakery);
     let page = include_str!("../../docs/funds.md");
-    bakery.paste(&format!("{}KEY={hash} PAYOUTS={other} YES=--yes", shell_blocks(page)[0]));
-    for (allow, then) in [("## Vote and stake", "Then, on"), ("## Pay rewards", "Then fill")] {
+    bakery.paste(&format!("{}KEY={hash} PAYOUTS={other} YES=--yes", block_after(page, "## Manager operations")));
+    for (allow, then) in [("## Vote and stake", "run whichever"), ("## Pay rewards", "send the funds")] {
         bakery.refuses(block_after(page, then), "quorate key edit");
         bakery.paste(block_after(page, allow));
         assert!(bakery.paste(block_after(page, then)).lines().all(|signer| signer == "quorate"));
@@ -153,9 +153,9 @@ async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
 
     // octez-signer has never had this key.
     bakery.paste(&format!("{}YES=--yes KEY={hash}", step("Set these variables")));
-    bakery.paste(step("**1. Stop the baker and"));
+    bakery.paste(step("### 1. Stop the baker and"));
     let secret = "grep -o 'unencrypted:edsk[^\"]*' $WALLET/before-quorate-1/secret_keys";
-    bakery.paste(&format!("{secret} | {{\n{}}}", step("**4. If octez-signer lacks")));
+    bakery.paste(&format!("{secret} | {{\n{}}}", step("### 4. Import any missing")));
     move_back(&bakery);
 }
 
