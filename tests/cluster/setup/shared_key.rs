@@ -34,7 +34,7 @@ fn made(site: &Site) -> (Vec<PublicKey>, BTreeMap<String, String>) {
 
 fn import(site: &Site, machine: u8, shares: &str) {
     let password = &made(site).1[&format!("node-{machine}")];
-    let words = command("**3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
+    let words = command("### 3. ").replace("shares/node-1", &format!("{shares}/node-{machine}"));
     let stored = format!("... the share of node {machine} is in");
     site.run(machine, &words)
         .ends(0, &format!("password of this share: «{password}» {stored} {stored} ... experimental: ..."));
@@ -64,11 +64,11 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     let site = Site::of_three();
     site.sh(5, "mkdir safe stick && rm ../*/key").unwrap();
     let commands = "... set consensus key for MY_BAKER to * --consensus-key-pop * ... experimental: ...";
-    site.run(5, &format!("{} >made", command("**2. "))).ends(0, commands);
+    site.run(5, &format!("{} >made", command("### 2. "))).ends(0, commands);
     let (keys, passwords) = made(&site);
     assert_eq!((keys.len(), passwords.len()), (2, 4));
     (1..=3).for_each(|machine| import(&site, machine, "shares"));
-    let enroll = command("**4. ")
+    let enroll = command("### 4. ")
         .replace("CONSENSUS", &keys[0].hash().to_string())
         .replace("COMPANION", &keys[1].hash().to_string());
     assert!(
@@ -79,10 +79,10 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     site.run(1, &enroll).ends(0, "... to continue: «yes» ... every node can sign with them");
     assert!(site.signs_with(&keys[0], 2, 8_012_371) && site.signs(3, 8_012_371));
 
-    let delete = command("And on each node");
+    let delete = command("Then delete it on every node");
     site.until(2, "check", "The whole key of $BAKER is on n1, n2 and n3");
     site.run(1, &delete).ends(1, "quorate: $BAKER is enabled; ...");
-    site.run(1, &command("**6. ")).ends(0, "... to continue: «yes» ...");
+    site.run(1, &command("### 6. ")).ends(0, "... to continue: «yes» ...");
     assert!(site.script(3, "key check").unwrap_err().contains(&site.real("quorate key delete $BAKER")));
     let on_disk = |machine| secrets(&site.path(machine, ""), &fs::read(site.path(machine, "password")).unwrap());
     for machine in 1..=3 {
