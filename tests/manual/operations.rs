@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operations.md` that change a cluster.
+//! Runs the commands of `docs/operations.md` and `docs/recovery.md` that change a cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,8 @@ use crate::support::manual::shell_blocks;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{World, attestation, insist, level_round, quorate};
 
-const PAGE: &str = include_str!("../../docs/operations.md");
+const OPERATIONS: &str = include_str!("../../docs/operations.md");
+const RECOVERY: &str = include_str!("../../docs/recovery.md");
 
 /// The shell blocks of the page, and the values of its variables.
 struct Page {
@@ -21,6 +22,13 @@ struct Page {
 }
 
 impl Page {
+    /// Collects the shell blocks from `heading` to the end of the page.
+    fn starting_at(text: &str, heading: &str) -> Self {
+        let (_, section) = text.split_once(heading).unwrap();
+        let blocks = shell_blocks(section).into_iter().map(str::to_owned);
+        Self { blocks: blocks.collect(), variables: BTreeMap::new() }
+    }
+
     fn set(&mut self, name: &'static str, value: impl Into<String>) {
         let declared = format!("{name}=");
         let first = self.blocks.first().unwrap();
@@ -53,13 +61,10 @@ async fn the_commands_of_the_operations_page_work() {
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     let keys = world.node(1).data_dir().join("keys");
-    let (_, section) = PAGE.split_once("## Change a cluster").unwrap();
-    let blocks = shell_blocks(section).into_iter().map(str::to_owned);
-    let mut page = Page { blocks: blocks.collect(), variables: BTreeMap::new() };
+    let mut page = Page::starting_at(OPERATIONS, "## Change membership manually");
     page.set("YES", "--yes");
     page.set("NODE_TOML", world.node(1).config().display().to_string());
     page.set("MEMBER", world.cluster.status(1).await.unwrap().facts.member);
-    page.set("BACKUPS", world.dir().join("backups").display().to_string());
     let status = page.run("cluster status").await;
     assert!(status.ends_with("1 of 3 nodes may fail now\n"), "{status}");
 
@@ -73,6 +78,12 @@ async fn the_commands_of_the_operations_page_work() {
     let four = NewNode::start_with_keys(new, member, &keys).await;
     let replaced = page.run("cluster replace").await;
     assert!(replaced.ends_with("1 of 3 nodes may fail now\n"), "{replaced}");
+
+    // Back up the watermarks.
+    let mut page = Page::starting_at(RECOVERY, "## Recover manually");
+    page.set("YES", "--yes");
+    page.set("NODE_TOML", world.node(1).config().display().to_string());
+    page.set("BACKUPS", world.dir().join("backups").display().to_string());
     page.run("--keep 30").await;
 
     // Lose two of three nodes, and recover.
