@@ -1,4 +1,6 @@
-//! Checks `docs/runbook.md`: every alert and exit code is there, and its commands work.
+//! Checks `docs/runbook.md`: it covers every problem code, alert and exit code, and its commands work.
+
+use std::collections::BTreeSet;
 
 use tezos::Curve;
 
@@ -8,9 +10,41 @@ const PAGE: &str = include_str!("../../docs/runbook.md");
 const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
 const EXITS: &str = include_str!("../../node/src/exit.rs");
 
+/// Commands that prompt, change the cluster or need a baker host. The test only reads their help.
+const NOT_RUN: [&str; 7] = ["check", "cluster replace", "invite", "key add", "key import", "key send", "setup"];
+
+/// Returns the code spans of a Markdown text.
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+/// Returns the lines that list the problem codes and the alerts of each symptom. Both lines must be present, even if
+/// they say "none", and an explanation must follow.
+fn symptoms() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let sections = PAGE.split("\n### ").skip(1).filter(|section| !section.starts_with("Exit code "));
+    sections.map(|section| {
+        let mut lines = section.lines().skip(1).filter(|line| !line.is_empty());
+        let (codes, alerts) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+        assert!(codes.starts_with("- Problem code") && alerts.starts_with("- Alert"), "no code or alert: {section}");
+        assert!(lines.next().is_some_and(|line| !line.starts_with('#')), "no explanation: {section}");
+        (codes, alerts)
+    })
+}
+
+#[test]
+fn the_runbook_defines_every_problem_code_once() {
+    let mut defined: Vec<_> = symptoms().flat_map(|(codes, _)| code_spans(codes)).collect();
+    let mut codes: Vec<_> = status::Code::ALL.iter().map(|code| code.name()).collect();
+    defined.sort_unstable();
+    codes.sort_unstable();
+    assert_eq!(defined, codes);
+}
+
 #[test]
 fn the_runbook_has_every_alert_and_exit_code() {
-    let alerts = RULES.split("- alert: ").skip(1).map(|rule| rule.lines().next().unwrap().to_owned());
+    let alerts: BTreeSet<_> = RULES.split("- alert: ").skip(1).map(|rule| rule.lines().next().unwrap()).collect();
+    let explained: BTreeSet<_> = symptoms().flat_map(|(_, line)| code_spans(line)).collect();
+    assert_eq!(explained, alerts);
     // Lines like `Self::Io => 74,`.
     let codes = EXITS
         .lines()
@@ -18,14 +52,9 @@ fn the_runbook_has_every_alert_and_exit_code() {
         .filter_map(|(_, code)| code.trim_end_matches(',').parse::<u8>().ok());
     let codes: Vec<_> = codes.map(|code| format!("Exit code {code}")).collect();
     assert!(codes.len() > 5, "{codes:?}");
-    for name in alerts.chain(codes) {
+    for name in codes {
         let heading = format!("\n### {name}\n");
         assert!(PAGE.contains(&heading), "{name} is missing");
-    }
-    let headings = PAGE.lines().filter_map(|line| line.strip_prefix("### Q"));
-    for heading in headings {
-        let alert = format!("- alert: Q{heading}\n");
-        assert!(RULES.contains(&alert), "there is no alert Q{heading}");
     }
 }
 
@@ -34,21 +63,23 @@ fn the_runbook_has_every_alert_and_exit_code() {
 async fn the_commands_of_the_runbook_work() {
     let world = World::of(&[Curve::Ed25519]).await;
     let texts = [PAGE, RULES].into_iter();
-    let commands = texts
-        .flat_map(|text| text.split('`').skip(1).step_by(2))
-        .filter_map(|command| command.strip_prefix("quorate "));
+    let commands = texts.flat_map(code_spans).filter_map(|command| command.strip_prefix("quorate "));
     let mut commands: Vec<_> = commands.collect();
     commands.sort_unstable();
     commands.dedup();
     assert!(commands.len() > 5, "{commands:?}");
     for command in commands {
-        let is_value = |word: &str| word.chars().all(|char| char.is_ascii_uppercase());
-        let words = command.split_whitespace().filter(|word| !is_value(word));
-        let mut words: Vec<_> = words.collect();
-        // These need a value, a secret or a baker's machine, so they are only looked up.
-        if command.split_whitespace().any(is_value) || ["check", "cluster replace", "key import"].contains(&command) {
+        let is_placeholder = |word: &str| word.starts_with(char::is_uppercase);
+        let mut words: Vec<_> = command.split_whitespace().collect();
+        if command.split_whitespace().any(is_placeholder) || NOT_RUN.contains(&command) {
+            words.retain(|word| word.starts_with(char::is_lowercase));
             words.push("--help");
+            let help = world.quorate(1, &words).await;
+            for option in command.split_whitespace().filter(|word| word.starts_with("--")) {
+                assert!(help.contains(option), "`quorate {command}` has no option {option}");
+            }
+        } else {
+            println!("{}", world.quorate(1, &words).await);
         }
-        println!("{}", world.quorate(1, &words).await);
     }
 }

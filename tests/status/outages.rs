@@ -20,7 +20,7 @@ use crate::support::world::{World, attestation, directory, level_round};
 use recording::{MINUTE, Recording};
 
 const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
-const RUNBOOK: &str = include_str!("../../docs/runbook.md");
+const MONITORING_PAGE: &str = include_str!("../../docs/watching.md");
 
 /// The scrapes at which each outage starts and ends, and the last one.
 const START: usize = 6;
@@ -66,20 +66,20 @@ const OUTAGES: [(Outage, &str, Option<&str>, &[&str]); 16] = [
     (Outage::NodeReplaced, "a node was replaced, and Prometheus still has the old one", None, &["QuorateNotMonitored"]),
     (Outage::KeyEnrolled, "a first key waits for its first level, then signs", None, &[]),
     (Outage::KeyChanged, "the baker changes to a new key, which waits for its first level", None, &[]),
-    (Outage::KeyDisabled, "the key is disabled", Some("QuorateSignsNothing"), &[]),
-    (Outage::FollowerLeft, "two nodes are off, and a follower is left", Some("QuorateNoLeader"), ONE_LEFT),
-    (Outage::LeaderLeft, "two nodes are off, and the leader is left", Some("QuorateNoLeader"), ONE_LEFT),
+    (Outage::KeyDisabled, "The key is disabled", Some("QuorateSignsNothing"), &[]),
+    (Outage::FollowerLeft, "Two nodes are down, and a follower remains", Some("QuorateNoLeader"), ONE_LEFT),
+    (Outage::LeaderLeft, "Two nodes are down, and the leader remains", Some("QuorateNoLeader"), ONE_LEFT),
     (
         Outage::BalancerMissing,
-        "two nodes are off, and the baker asks the last one without a load balancer",
+        "Two nodes are down, and the baker connects directly to the third",
         Some("QuorateNoLeader"),
         ONE_LEFT,
     ),
-    (Outage::AllOff, "all nodes are off", Some("QuorateNoLeader"), &["QuorateNodeDown"]),
-    (Outage::BakerStopped, "the baker is off", Some("QuorateBakerStopped"), &[]),
-    (Outage::BalancerWrong, "the load balancer has wrong addresses", Some("QuorateBakerStopped"), &[]),
-    (Outage::NewProtocol, "the messages of a new protocol are longer", Some("QuorateUnknownMessage"), &[]),
-    (Outage::SecondBaker, "another baker uses the same key", Some("QuorateConflict"), &[]),
+    (Outage::AllOff, "All nodes are down", Some("QuorateNoLeader"), &["QuorateNodeDown"]),
+    (Outage::BakerStopped, "The baker is down", Some("QuorateBakerStopped"), &[]),
+    (Outage::BalancerWrong, "The load balancer has wrong addresses", Some("QuorateBakerStopped"), &[]),
+    (Outage::NewProtocol, "A new protocol changes the message format", Some("QuorateUnknownMessage"), &[]),
+    (Outage::SecondBaker, "Another baker uses the same key", Some("QuorateConflict"), &[]),
     (
         Outage::SmallFaults,
         "one node has a battery, one hides it, and one lacks a key and cannot write its audit file",
@@ -189,7 +189,7 @@ fn each_outage_wakes_the_operator_once_and_soon() {
         let runs = [1, MINUTE].map(|every| scope.spawn(move || alerts(every)));
         runs.map(|run| run.join().unwrap())
     });
-    let mut table = "| outage | alert | scrapes each 15 s | each minute |\n".to_owned();
+    let mut table = "| Outage | Alert | 15 s scrape interval | 60 s scrape interval |\n".to_owned();
     table += "|---|---|---|---|\n";
     for (outage, event, page, tickets) in OUTAGES {
         let rings = found.each_ref().map(|found| {
@@ -201,7 +201,7 @@ fn each_outage_wakes_the_operator_once_and_soon() {
         }
     }
     println!("{table}");
-    assert!(RUNBOOK.contains(&table), "docs/runbook.md needs this table:\n{table}");
+    assert!(MONITORING_PAGE.contains(&table), "docs/watching.md needs this table:\n{table}");
 }
 
 /// Checks the alerts of an outage. Returns after how many seconds the phone rings.
