@@ -17,6 +17,8 @@ mod typed;
 mod watermarks;
 
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 mod tests;
 
 use std::env;

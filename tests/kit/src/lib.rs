@@ -11,6 +11,7 @@
 
 pub mod device;
 pub mod hostile;
+pub mod reference;
 pub mod releases;
 
 use std::env;

@@ -56,33 +56,26 @@ fn shows_the_defaults(file: &Path, text: &str) {
     assert_eq!(defaults, config, "{}", file.display());
 }
 
-/// Returns the names of all settings and tables, as serde lists them for an unknown one. `table` puts a line
-/// into a table.
+/// Returns the names of all settings and tables, without the tables that contain them.
 pub(super) fn settings(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
+    setting_paths(table).iter().filter_map(|path| path.rsplit('.').next()).map(str::to_owned).collect()
+}
+
+/// Returns the dotted paths of all settings and tables, which serde lists when it rejects an unknown
+/// field. `table` wraps a line of TOML in the table to explore.
+pub(super) fn setting_paths(table: &dyn Fn(&str) -> String) -> BTreeSet<String> {
     let told = parse(&table("unknown = 1")).unwrap_err();
     let texts = told.errors.iter().map(|error| error.text.as_str());
     let known = texts.filter_map(|text| text.strip_prefix("unknown field `unknown`, expected "));
     let mut found = BTreeSet::new();
     for name in known.flat_map(|text| text.split('`').skip(1).step_by(2)) {
         found.insert(name.to_owned());
-        found.extend(settings(&|line| table(&format!("{name} = {{ {line} }}"))));
-        found.extend(settings(&|line| table(&format!("{name} = [{{ {line} }}]"))));
+
+        let in_table = setting_paths(&|line| table(&format!("{name} = {{ {line} }}")));
+        let in_array = setting_paths(&|line| table(&format!("{name} = [{{ {line} }}]")));
+        found.extend(in_table.union(&in_array).map(|path| format!("{name}.{path}")));
     }
     found
-}
-
-/// The names that the settings had in 5d0fd31.
-const OLD_NAMES: [&str; 8] =
-    ["guard_path", "keys", "folder", "hold_ms", "sign_ms", "hello_every_ms", "transfer_pause_ms", "every"];
-
-#[test]
-fn the_example_file_has_every_setting() {
-    let text = std::fs::read_to_string(CURRENT).unwrap();
-    let settings = settings(&str::to_owned);
-    assert!(settings.len() > 60, "{settings:?}");
-    for name in settings.iter().filter(|name| !OLD_NAMES.contains(&name.as_str())) {
-        assert!(text.contains(name), "{name} is missing in {CURRENT}");
-    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::*;
 
 mod examples;
+mod reference;
 mod signer;
 mod written;
 
