@@ -85,9 +85,10 @@ on() { # on MACHINE COMMANDS
 		REQUEST_KEY="${request_key:-}" HEAD=http://10.0.0.10:8732 NODE=10.0.0.1 YES=--yes bash -euc "cd /root; $2"
 }
 
-# The commands that follow the step N in the page. Fails if the page has no such step.
+# Prints the first code block of step N, or fails if there is none. A step starts with a numbered heading, or with a bold
+# number in the older packages that the upgrade test installs.
 step() {
-	awk -v step="**$1. " 'index($0, step) == 1 { found = 1 } found && /^```$/ { exit } found && inside { print } found && /^```sh$/ { inside = 1 }' \
+	awk -v step="^(## |[*][*])$1[.] " '$0 ~ step { found = 1 } found && /^```$/ { exit } found && inside { print } found && /^```sh$/ { inside = 1 }' \
 		"$page" | grep .
 }
 
