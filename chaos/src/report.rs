@@ -5,17 +5,20 @@ use std::collections::BTreeMap;
 use crate::results::{Broken, Results, ScenarioOutcome, ScenarioResult, Summary};
 
 const INTRODUCTION: &str = "\
-`make chaos` writes this page. [How the fault tests work, and what they cannot show](chaos.md). They run a debug build beside other work, so
-their times are longer than [those of the package](performance.md).";
+`make chaos` generates this report. [Fault injection](chaos.md) explains the method, the invariants
+and what the tests can't show. The tests run a debug build on a busy machine, so see
+[Benchmarks](performance.md) for representative latency and failover times.";
 
 const SCENARIOS: &str = "\
-Three processes run on disks that lose what was not fsynced, while two bakers send contradicting requests.
+Each scenario runs three nodes on disks that can lose unsynced writes, while two bakers send
+conflicting requests. Refusals and failures are therefore expected.
 
-- **Refused:** nearly always the message of the second baker for the same level and round.
-- **Failed:** there was no decision, so the baker tried again.
-- **Lost:** the message was neither signed nor refused, although the baker kept trying.
+- **Refused:** Quorate declined to sign, almost always because it had signed the other baker's
+  message for that level and round.
+- **Failed:** Quorate couldn't reach a decision, so the baker retried.
+- **Lost:** the message was neither signed nor refused, despite retries.
 - **Longest gap:** the longest time without a signature while a baker was waiting.
-- **Recovery:** from the end of all faults to the first signature of a new message.";
+- **Recovery:** the time from healing all faults to the first signature of a new message.";
 
 /// How many violations of one run are listed. `quorate-chaos check` lists all.
 const VIOLATIONS_MAX: usize = 5;
@@ -26,15 +29,15 @@ pub fn of(results: &Results) -> String {
     let sentences = summary.sentences.iter().map(|text| format!("- {text}"));
     let sections = [
         ("Failures", failures(results)),
-        ("Real nodes", scenarios(&results.scenarios)),
-        ("Changes of the leader", gaps(&results.scenarios)),
+        ("Scenarios with real nodes", scenarios(&results.scenarios)),
+        ("Failover under load", gaps(&results.scenarios)),
         ("Simulation", simulations(results)),
         ("Mutants", mutants(results)),
-        ("The machine", machine(results)),
+        ("Test environment", machine(results)),
     ];
     let sections = sections.into_iter().filter_map(|(title, text)| Some(format!("\n## {title}\n\n{}\n", text?)));
     format!(
-        "# Reliability: the last run of the fault tests\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
+        "# Fault-injection results\n\n**{}**\n\n{}\n\n{INTRODUCTION}\n{}",
         summary.headline,
         sentences.collect::<Vec<_>>().join("\n"),
         sections.collect::<String>()
@@ -62,16 +65,16 @@ fn failures(results: &Results) -> Option<String> {
         .iter()
         .filter(|mutant| mutant.caught == 0)
         .map(|it| [it.name.clone(), "the mutant was not caught".to_owned(), code(&it.reproduce)]);
-    table(["test", "what happened", "to run it again"], real.chain(simulated).chain(missed))
+    table(["Test", "Failure", "Command to reproduce"], real.chain(simulated).chain(missed))
 }
 
 fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
     let rows = scenarios.iter().map(|scenario| {
         let figures = &scenario.figures;
         let outcome = match &scenario.outcome {
-            ScenarioOutcome::Held => "held",
-            ScenarioOutcome::FoundAsExpected(_) => "broken, as expected",
-            ScenarioOutcome::Broken => "**broken**",
+            ScenarioOutcome::Held => "passed",
+            ScenarioOutcome::FoundAsExpected(_) => "expected violation",
+            ScenarioOutcome::Broken => "**violation**",
             ScenarioOutcome::Failed(_) => "**failed to run**",
             ScenarioOutcome::Skipped(_) => "skipped",
         };
@@ -87,7 +90,7 @@ fn scenarios(scenarios: &[ScenarioResult]) -> Option<String> {
             ms(figures.recovery_ms),
         ]
     });
-    let heads = ["scenario", "faults", "result", "signed", "refused", "failed", "lost", "longest gap", "recovery"];
+    let heads = ["Scenario", "Faults", "Result", "Signed", "Refused", "Failed", "Lost", "Longest gap", "Recovery"];
     Some(format!("{SCENARIOS}\n\n{}", table(heads, rows)?))
 }
 
@@ -101,14 +104,14 @@ fn gaps(scenarios: &[ScenarioResult]) -> Option<String> {
         let (median, longest) = (times.get(times.len() / 2), times.last());
         [fault.to_owned(), times.len().to_string(), ms(median.copied()), ms(longest.copied())]
     });
-    table(["nothing is signed after", "times", "median", "longest"], rows)
+    table(["Event", "Samples", "Median signing gap", "Longest signing gap"], rows)
 }
 
 fn simulations(results: &Results) -> Option<String> {
     let ranges = results.simulations.iter().map(|range| {
         [code(&range.reproduce), range.seeds.to_string(), range.failing.len().to_string(), code(&range.trace_hash)]
     });
-    let ranges = table(["command", "schedules", "failed", "hash of the histories"], ranges)?;
+    let ranges = table(["Command", "Schedules", "Failed", "History hash"], ranges)?;
     let mut counts = BTreeMap::<&str, BTreeMap<&str, u64>>::new();
     for (what, times) in results.simulations.iter().flat_map(|range| &range.coverage) {
         let (group, name) = what.split_once(": ").unwrap_or(("other", what));
@@ -119,7 +122,7 @@ fn simulations(results: &Results) -> Option<String> {
         let counts = counts.iter().map(|(name, times)| format!("{name} ({times})"));
         [group.to_owned(), counts.collect::<Vec<_>>().join(", ")]
     });
-    let counts = table(["kind", "how often each situation occurred"], counts);
+    let counts = table(["Category", "Situations covered (occurrences)"], counts);
     Some(format!("{ranges}\n\n{}", counts.unwrap_or_default()))
 }
 
@@ -128,7 +131,7 @@ fn mutants(results: &Results) -> Option<String> {
         let seed = mutant.needed.map(|seed| seed.to_string());
         [mutant.name.clone(), seed.unwrap_or_else(|| "**none**".to_owned()), mutant.invariants.join(", ")]
     });
-    table(["mutant", "first seed that caught it", "noticed by"], rows)
+    table(["Deliberate bug", "First seed that caught it", "Detected by"], rows)
 }
 
 fn machine(results: &Results) -> Option<String> {
@@ -137,7 +140,7 @@ fn machine(results: &Results) -> Option<String> {
     let rows =
         results.measured.iter().map(|it| [it.what.clone(), format!("{} us", it.p50_us), format!("{} us", it.p99_us)]);
     let text = format!(
-        "{}, Quorate {} at commit {}, openraft {}, rocksdb {}. {} on {}, {} cores.\n\n{}",
+        "{}, Quorate {} at commit {},\nopenraft {}, rocksdb {}.\n{} on {}, {} cores.\n\n{}",
         origin.date(),
         versions.quorate,
         origin.commit.as_deref().unwrap_or("unknown"),
@@ -146,7 +149,7 @@ fn machine(results: &Results) -> Option<String> {
         machine.kernel,
         machine.architecture,
         machine.cores,
-        table(["during these runs", "median", "99 % within"], rows).unwrap_or_default()
+        table(["Measured under test load", "Median", "99th percentile"], rows).unwrap_or_default()
     );
     Some(text.trim_end().to_owned())
 }
@@ -196,12 +199,12 @@ mod tests {
 
     #[test]
     fn the_first_line_says_what_was_shown() {
-        let (why, both) = (String::new, "Nothing was signed twice, but another");
+        let (why, both) = (String::new, "Quorate did not double sign, but another");
         for (outcome, invariant, headline) in [
-            (ScenarioOutcome::Broken, "I1", "Quorate signed twice."),
-            (ScenarioOutcome::Broken, "I7", "Quorate signed twice."),
+            (ScenarioOutcome::Broken, "I1", "Quorate double signed."),
+            (ScenarioOutcome::Broken, "I7", "Quorate double signed."),
             (ScenarioOutcome::Broken, "I5", both),
-            (ScenarioOutcome::Held, "", "All promises held, but not all tests ran."),
+            (ScenarioOutcome::Held, "", "All invariants held, but not all tests ran."),
             (ScenarioOutcome::Failed(why()), "", "Nothing was tested"),
             (ScenarioOutcome::Skipped(why()), "", "Nothing was tested"),
         ] {
@@ -215,7 +218,7 @@ mod tests {
         let report = report(ScenarioOutcome::Broken, "I1");
         for row in [
             "| power cut | I1 at 7 ms: a \\| b c | `again` |",
-            "| power cut | 0 | **broken** | 11 | 12 | 13 | 14 | 0 ms |  |",
+            "| power cut | 0 | **violation** | 11 | 12 | 13 | 14 | 0 ms |  |",
             "| 3 | 20 ms | 90 ms |",
         ] {
             assert!(report.contains(row), "{row} is not in {report}");

@@ -57,13 +57,13 @@ fn only_one_of_two_clusters_signs_r12() {
 fn a_traitor_signs_twice_only_if_two_bakers_ask() {
     let mut counts = Counts::default();
     let attacks = [
-        "traitor: a node took its hello",
-        "traitor: a node took its log",
-        "traitor: a node took its membership",
-        "traitor: a node took its snapshot",
-        "traitor: an honest leader refused",
-        "traitor: got no part",
-        "traitor: signed twice for two bakers",
+        "byzantine node: peer accepted its status message",
+        "byzantine node: peer accepted its log",
+        "byzantine node: peer accepted its membership",
+        "byzantine node: peer accepted its snapshot",
+        "byzantine node: refused by an honest leader",
+        "byzantine node: denied a partial signature",
+        "byzantine node: double signed with two bakers as expected",
     ];
     let has_all = (1..=100).any(|seed| {
         let schedule = Schedule { seed, span: SPAN, theme: Some(Theme::Traitor) };

@@ -49,7 +49,7 @@ pub(crate) async fn round_trip(ops_url: &str) -> Result<Measured, ScenarioError>
         answer.map_err(|error| ScenarioError::step(format!("{url}: {error}")))?;
         series.push(start.elapsed());
     }
-    Ok(measured("round trip between nodes", series))
+    Ok(measured("HTTP round trip to a node", series))
 }
 
 fn measured(what: &str, mut series: Vec<Duration>) -> Measured {

@@ -32,13 +32,13 @@ impl Summary {
         let count = Count::of(results);
         let grade = count.grade();
         let headline = match grade {
-            Grade::Held => "Nothing was signed twice, and all promises held.",
-            Grade::Partly => "All promises held, but not all tests ran.",
-            Grade::NotShown if count.anything() => "No promise was broken, but some tests failed to run.",
+            Grade::Held => "Quorate did not double sign, and all invariants held.",
+            Grade::Partly => "All invariants held, but not all tests ran.",
+            Grade::NotShown if count.anything() => "No invariant was violated, but some tests failed to run.",
             Grade::NotShown if count.failed > 0 || count.skipped > 0 => "Nothing was tested: all tests failed to run.",
             Grade::NotShown => "Nothing was tested.",
-            Grade::Broken if twice(results) => "Quorate signed twice. Do not use this version.",
-            Grade::Broken => "Nothing was signed twice, but another promise was broken.",
+            Grade::Broken if twice(results) => "Quorate double signed. Do not use this version.",
+            Grade::Broken => "Quorate did not double sign, but another invariant was violated.",
         };
         let sentences =
             [count.real(results), count.simulated(results), count.mutants(results), count.skips(), count.missing()];
@@ -120,15 +120,15 @@ impl Count {
                 many(self.ran(), "scenario"),
                 many(faults, "fault"),
                 match self.broken {
-                    0 => "all promises held".into(),
-                    broken => format!("{broken} broke a promise"),
+                    0 => "all invariants held".into(),
+                    broken => format!("{broken} violated an invariant"),
                 }
             ));
             sentences.extend(worst(&ran));
         }
         if self.expected > 0 {
             sentences.push(format!(
-                "{} broke more than Quorate can survive, and the checker found the broken promises, as expected.",
+                "{} (not counted above) deliberately broke the guarantees, and the checker detected it.",
                 many(self.expected, "scenario")
             ));
         }
@@ -145,11 +145,11 @@ impl Count {
         let minutes =
             results.simulations.iter().map(|range| range.seeds.saturating_mul(range.virtual_ms)).sum::<u64>() / 60_000;
         vec![format!(
-            "{} schedules with {minutes} minutes of virtual time were simulated: {}.",
+            "The simulator ran {} schedules covering {minutes} minutes of virtual time: {}.",
             self.seeds,
             match self.failing_seeds {
-                0 => "no promise was broken".into(),
-                failing => format!("{failing} broke a promise"),
+                0 => "all invariants held".into(),
+                failing => format!("{failing} violated an invariant"),
             }
         )]
     }
@@ -160,10 +160,7 @@ impl Count {
         }
         let missed: Vec<&str> =
             results.mutants.iter().filter(|mutant| mutant.caught == 0).map(|mutant| mutant.name.as_str()).collect();
-        let mut sentences = vec![format!(
-            "{} of {} mutants (bugs that were built in on purpose) were caught.",
-            self.caught, self.mutants
-        )];
+        let mut sentences = vec![format!("{} of {} mutants (deliberate bugs) were caught.", self.caught, self.mutants)];
         if !missed.is_empty() {
             sentences.push(format!("Not caught: {}.", missed.join(", ")));
         }
@@ -205,13 +202,13 @@ fn worst(ran: &[&ScenarioResult]) -> Option<String> {
     let lost: u64 = ran.iter().map(|scenario| scenario.figures.lost).sum();
     let requests: u64 = ran.iter().map(|scenario| scenario.figures.requests).sum();
     let missed = match lost {
-        0 => "each message was signed or refused".into(),
+        0 => "every message was signed or refused".into(),
         lost => {
             format!("{} were neither signed nor refused", many(usize::try_from(lost).unwrap_or(usize::MAX), "message"))
         }
     };
     Some(format!(
-        "The longest time without a signature was {} ms ({}). In {requests} requests, {missed}.",
+        "The longest signing gap was {} ms ({}). Across {requests} requests, {missed}.",
         worst.figures.worst_gap_ms(),
         worst.name
     ))

@@ -117,7 +117,7 @@ impl Baker {
                 break;
             }
             machine = self.another_machine(machine);
-            self.world.coverage.count("baker: asked another node");
+            self.world.coverage.count("baker: retried on another node");
             let pause = self.dice.millis(1, 60);
             sleep(pause).await;
         }

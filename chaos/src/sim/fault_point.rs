@@ -169,16 +169,16 @@ impl FaultPoint {
     /// Returns its name in the coverage counts.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::FsyncBegins => "fault point: fsync begins",
-            Self::FsyncEnded => "fault point: fsync ended",
-            Self::MessageLeaves => "fault point: message leaves",
-            Self::MessageComes => "fault point: message comes",
-            Self::AnswerLeaves => "fault point: answer leaves",
-            Self::VoteLeaves => "fault point: vote leaves",
-            Self::SignerAsked => "fault point: signer is asked",
-            Self::SignerSigned => "fault point: signer has signed",
-            Self::SignatureReleased => "fault point: signature is released",
-            Self::ReplyLeaves => "fault point: reply to the baker leaves",
+            Self::FsyncBegins => "fault point: before fsync",
+            Self::FsyncEnded => "fault point: after fsync",
+            Self::MessageLeaves => "fault point: sending a message",
+            Self::MessageComes => "fault point: receiving a message",
+            Self::AnswerLeaves => "fault point: sending a response",
+            Self::VoteLeaves => "fault point: sending a vote",
+            Self::SignerAsked => "fault point: before signing",
+            Self::SignerSigned => "fault point: after signing",
+            Self::SignatureReleased => "fault point: releasing a signature",
+            Self::ReplyLeaves => "fault point: replying to the baker",
         }
     }
 }

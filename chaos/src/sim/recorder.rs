@@ -93,7 +93,7 @@ impl AuditSink for HistoryRecorder {
                 history.write(Event::OtherSigner { node, key: key_text(key), bytes: hex::encode(bytes) })
             }
             AuditEvent::Part { key, bytes, .. } => {
-                coverage.count("event: part of a signature");
+                coverage.count("event: partial signature");
                 history.write(Event::Part { node, key: key_text(key), bytes: hex::encode(bytes) });
             }
             // No simulated signer has made the sum of the parts.

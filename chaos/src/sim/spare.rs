@@ -63,7 +63,7 @@ pub(super) async fn try_promise(
             }
         }
         if green.is_empty() && harm.is_some() && began.elapsed() > Duration::from_secs(1) {
-            world.coverage.count("status: noticed a half-dead node");
+            world.coverage.count("status: detected a partial failure");
             end(harm.take());
         }
         if began.elapsed() > BOUND.saturating_mul(3) {

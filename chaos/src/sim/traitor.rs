@@ -161,10 +161,10 @@ impl Traitor {
         let actions = open.into_iter().chain(advance).collect();
         let link = forger::Link { world: &self.world, host: &self.host, running, victim, theirs: &theirs };
         let (dice, count) =
-            (&mut self.dice, |what| link.world.coverage.count(&format!("traitor: a node took its {what}")));
+            (&mut self.dice, |what| link.world.coverage.count(&format!("byzantine node: peer accepted its {what}")));
         let (is_rare, kind) = (dice.chance(100), if self.is_reckless { dice.between(0, 9) } else { 9 });
         if kind == 0 {
-            link.hello(dice).await.inspect(|()| count("hello"));
+            link.hello(dice).await.inspect(|()| count("status message"));
         }
         let membership = (kind == 1).then(|| link.membership(dice)).flatten();
         let (what, taken) = match kind {
@@ -192,7 +192,7 @@ impl Traitor {
         });
         match reply.await.flatten() {
             Some(Reply::Signed { signature, .. }) => self.keep(request, &signature),
-            Some(Reply::Refused(_)) => self.world.coverage.count("traitor: an honest leader refused"),
+            Some(Reply::Refused(_)) => self.world.coverage.count("byzantine node: refused by an honest leader"),
             Some(Reply::Proven { .. } | Reply::Failed(_)) | None => {}
         }
     }
@@ -213,7 +213,7 @@ impl Traitor {
         let cluster = running.cluster.clone();
         let parts = on(running, async move { cluster.parts(victim.0, asked, PATIENCE).await });
         let Some(Ok(parts)) = parts.await else {
-            return self.world.coverage.count("traitor: got no part");
+            return self.world.coverage.count("byzantine node: denied a partial signature");
         };
         if self.has(&request) {
             return;
@@ -241,11 +241,11 @@ impl Traitor {
             return self.world.add_unexplained(text.to_owned());
         }
         self.world.history.write(Event::Combined { key: key_text(request.key), bytes: hex::encode(&request.bytes) });
-        self.world.coverage.count("traitor: got a signature");
+        self.world.coverage.count("byzantine node: obtained a signature");
         if let Some(place) = place(request) {
             let signed = self.signed.entry(place).or_default();
             if signed.insert(request.bytes.clone()) && signed.len() > 1 {
-                self.world.coverage.count("traitor: signed twice for two bakers");
+                self.world.coverage.count("byzantine node: double signed with two bakers as expected");
             }
         }
     }

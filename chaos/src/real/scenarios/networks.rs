@@ -14,7 +14,7 @@ use crate::real::world::NODES;
 
 pub(crate) const ALL: &[Scenario] = &[
     Scenario {
-        name: "load balancer beside a cut",
+        name: "partial partition behind HAProxy",
         text: "HAProxy reaches only one follower, and the link between that and the leader is cut in one or both directions.",
         needs: NEEDS,
         must_fail: false,
@@ -30,7 +30,7 @@ pub(crate) const ALL: &[Scenario] = &[
         run: |context| Box::pin(disturbed(context)),
     },
     Scenario {
-        name: "far nodes",
+        name: "high network latency",
         text: "The nodes are 120 ms apart from the start. Then they and the load balancer are 300 ms apart, 2% of the packets \
                 are lost, and the cable of the leader is pulled.",
         needs: NEEDS,

@@ -24,7 +24,7 @@ pub(crate) const ALL: &[Scenario] = &[
         run: |context| Box::pin(paused(context)),
     },
     Scenario {
-        name: "leader without processor time",
+        name: "leader starved of CPU",
         text: "The leader gets 3 % of one processor. It becomes slow and loses the leadership, and nothing is signed twice.",
         needs: &[Need::Root],
         must_fail: false,
@@ -106,4 +106,4 @@ async fn starved(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     context.wait_for_signatures(2).await
 }
 
-const STARVED_NAME: &str = "leader without processor time";
+const STARVED_NAME: &str = "leader starved of CPU";

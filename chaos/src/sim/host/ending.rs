@@ -94,7 +94,7 @@ impl Host {
                 self.set_membership(Membership::Removed);
             }
             _ if self.environment.plan.theme == Theme::Traitor => {
-                self.environment.coverage.count("traitor: stopped a node");
+                self.environment.coverage.count("byzantine node: stopped a node");
                 self.start_later(Duration::from_secs(1));
             }
             _ if self.disk_replaced() => {
