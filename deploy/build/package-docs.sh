@@ -8,7 +8,7 @@ out=$1
 cd "$(dirname "$0")/../.."
 rm -rf "$out"
 mkdir -p "$out"
-for file in ./*.md docs/*.md docs/*.svg docs/*.png docs/dev/*.md deploy/* chaos/lossyfs/README.md; do
+for file in LICENSE ./*.md docs/*.md docs/*.svg docs/*.png docs/dev/*.md deploy/* chaos/lossyfs/README.md; do
 	case $file in
 	*/lossyfs/README.md) name=lossyfs.md ;;
 	*.sh | *.service | *.timer | deploy/debian | deploy/build) continue ;;

@@ -45,9 +45,8 @@ pub struct Facts {
     pub old_nodes: Vec<OldNode>,
     /// For each key that another cluster says it has, one node of that cluster. The first one weighs most.
     pub rivals: Vec<Rival>,
-    /// The address of a node that claims that the cluster has carried on without this one. The claim is not authenticated,
-    /// and is only reported while this node has no quorum.
-    pub removal_reported_by: Option<Address>,
+    /// A claim that the cluster has carried on without this node. It is only reported while this node has no quorum.
+    pub removal: Option<RemovalReport>,
     /// Whether this node's address differs from the one at which it joined the cluster.
     pub address_changed: bool,
     /// Whether nodes still connect, or check a key that was just enrolled. A moment later, the status may look better.
@@ -79,6 +78,16 @@ pub struct Facts {
     /// The host that gets the heartbeats.
     #[serde(skip)]
     pub heartbeats_to: Option<String>,
+}
+
+/// An unauthenticated claim that this node was removed from its cluster.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct RemovalReport {
+    /// The node that makes the claim.
+    pub address: Address,
+    /// Whether it has shown a valid signature above this node's watermarks, which proves that the key has been used
+    /// without this node.
+    pub has_newer_signature: bool,
 }
 
 /// One node, as seen from another.

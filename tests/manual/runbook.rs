@@ -11,7 +11,8 @@ const RULES: &str = include_str!("../../deploy/quorate.rules.yaml");
 const EXITS: &str = include_str!("../../node/src/exit.rs");
 
 /// Commands that prompt, change the cluster or need a baker host. The test only reads their help.
-const NOT_RUN: [&str; 7] = ["check", "cluster replace", "invite", "key add", "key import", "key send", "setup"];
+const NOT_RUN: [&str; 8] =
+    ["check", "cluster replace", "erase", "invite", "key add", "key import", "key send", "setup"];
 
 /// Returns the code spans of a Markdown text.
 fn code_spans(text: &str) -> impl Iterator<Item = &str> {

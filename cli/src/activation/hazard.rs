@@ -31,7 +31,12 @@ impl Hazard {
     /// Returns whether this is an earlier finding again, ignoring the details that change from one check to the next.
     pub(super) fn repeats(&self, earlier: &Self) -> bool {
         match (self, earlier) {
-            (Self::RecentSignature { .. }, Self::RecentSignature { .. })
+            // An attacker who keeps changing addresses must not be able to keep the operator answering questions.
+            (Self::CompetingCluster(rival), Self::CompetingCluster(known)) => {
+                rival.key == known.key && rival.verdict <= known.verdict
+            }
+            (Self::ReportedRemoved(_), Self::ReportedRemoved(_))
+            | (Self::RecentSignature { .. }, Self::RecentSignature { .. })
             | (Self::BlocksUnreadable(_), Self::BlocksUnreadable(_)) => true,
             _ => self == earlier,
         }

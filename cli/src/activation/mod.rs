@@ -3,7 +3,7 @@
 //! A cluster's watermarks can't protect against a second signer with the same key. So every command that activates a
 //! key first looks for [hazards](Hazard), and `policy.rs` decides whether to refuse, ask or warn.
 //!
-//! **Invariant:** only a [`Clearance`] can activate a key, and only [`Preflight::clear`] creates one.
+//! **Invariant:** only a [`Clearance`] can enroll or enable a key, and only [`Preflight::clear`] creates one.
 
 mod hazard;
 mod policy;

@@ -13,13 +13,9 @@ use crate::recovery::OldCluster;
 
 /// Returns what nodes outside this node's quorum have announced to it.
 pub(super) fn announcements(status: &Status, keys: &[PublicKeyHash]) -> Vec<Hazard> {
-    if let Some(reporter) = &status.removal_reported_by {
-        // That cluster also shows up as a competitor, with advice to switch it off, which would be wrong.
-        return vec![Hazard::ReportedRemoved(reporter.clone())];
-    }
-
+    let removal = status.removal.as_ref().map(|report| Hazard::ReportedRemoved(report.address.clone()));
     let competitors = status.rivals.iter().filter(|rival| keys.contains(&rival.key));
-    competitors.cloned().map(Hazard::CompetingCluster).collect()
+    competitors.cloned().map(Hazard::CompetingCluster).chain(removal).collect()
 }
 
 /// Contacts the last known address of every node in the cluster being recovered.

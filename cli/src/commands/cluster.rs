@@ -57,7 +57,7 @@ pub(super) enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Let this new cluster sign with the keys of one that lost its majority
+    /// Let this new cluster sign with the keys of one that lost its majority. For a guided recovery, use `quorate recover`
     Recover(recover::Args),
     /// Stop looking for a node of the lost cluster, because its disk is destroyed or erased
     Forget {

@@ -29,6 +29,9 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// How long a node may take to reach the others.
 const SETTLING: Duration = Duration::from_secs(15);
 
+/// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
+const LISTENING: Duration = Duration::from_secs(2);
+
 /// A node that is damaged, was removed or lost its data ends with one of these.
 pub(crate) const NEVER_RETURNS: [Exit; 2] = [Exit::Damaged, Exit::Identity];
 
@@ -107,6 +110,12 @@ impl Machine {
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// Gives a cluster that knows this address the time to announce itself to a node that was just created.
+    pub(crate) async fn listen_for_other_clusters(&self) -> Result<(), ExitError> {
+        self.status_when(LISTENING, |status| !status.rivals.is_empty()).await?;
+        Ok(())
     }
 
     /// Returns a command of this program. Only such a process becomes the user of the node.

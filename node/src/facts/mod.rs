@@ -109,7 +109,7 @@ impl Observer {
             old_nodes,
             // Its members call a joining node before it knows them.
             rivals: if joining { Vec::new() } else { self.cluster.rivals() },
-            removal_reported_by: self.cluster.removal_reported_by(),
+            removal: self.cluster.removal_report(),
             address_changed: as_joined.is_some_and(|member| member.address != self.config.peers_address),
             settling: is_connecting || is_reporting,
             bootstrap_on: self.bootstrap_on(&view),

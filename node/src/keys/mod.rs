@@ -13,7 +13,7 @@
 //!    cannot sign, `Keystore::signer` must return an error, so that another node becomes the leader.
 //! 2. Add its settings to `Table` in `node/src/config/keystore/mod.rs` and to `deploy/node.toml`. Add a variant to
 //!    `Backend` and `KeystoreConfig`, and read it in `Table::check`, which also lists the settings that other kinds
-//!    must not have.
+//!    must not have. Then run `make reference`.
 //! 3. Start it in `Keyring::start`, in `keyring/mod.rs`. The compiler then shows the other places.
 
 pub mod credential;

@@ -15,8 +15,6 @@ pub use nodes::unknown_to;
 
 use std::collections::BTreeSet;
 
-use rules::names::Address;
-
 use crate::words::{allow_peer, and, capital, duration};
 use crate::{Code, Cost, Facts, KeyFacts, Problem, Rival, Verdict};
 
@@ -29,10 +27,6 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
         let faults = facts.faults.iter().map(|fault| settings::fault(fault, &["this node"]));
         return [outside(facts)].into_iter().chain(faults).collect();
     }
-    if let Some(reporter) = &facts.removal_reported_by {
-        // Any other advice would treat the working cluster as a competitor, or as lost.
-        return vec![removed(facts, reporter)];
-    }
     if rival_instead(facts).is_some() {
         // Any other advice would keep this cluster going.
         all.extend(rivals.map(|it| rival(it, Cost::Stake)));
@@ -42,7 +36,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Problem> {
     let rivals = rivals.filter(|it| it.verdict >= Verdict::Warn);
     all.extend(rivals.map(|it| rival(it, if it.is_dangerous() { Cost::Stake } else { Cost::Later })));
     all.extend(facts.old_nodes.iter().map(|node| node.problem()));
-    match passing(facts) {
+    match removed(facts).or_else(|| passing(facts)) {
         Some(problem) => all.push(problem),
         None => {
             all.extend(nodes::diagnose(facts));
@@ -73,14 +67,16 @@ fn rival(rival: &Rival, cost: Cost) -> Problem {
     Problem::new(Code::Rival, cost, capital(&what)).next(format!("{next}.")).about(rival.key)
 }
 
-fn removed(facts: &Facts, reporter: &Address) -> Problem {
+/// Takes the place of the usual advice for a missing quorum, which would treat a working cluster as lost.
+fn removed(facts: &Facts) -> Option<Problem> {
+    let reporter = facts.removal.as_ref()?.address.short();
     let name = facts.own_name();
-    let what = format!("{name} has no quorum, and the node at {} reports that {name} was removed", reporter.short());
-    Problem::new(Code::Removed, Cost::Now, what).run(
-        "This node cannot verify the report. If that machine is not yours, block it and check again.\n\
-         Otherwise, run `quorate cluster status` there. If this node is no longer listed, run here",
+    let what = format!("{name} has no quorum, and the node at {reporter} reports that {name} was removed");
+    Some(Problem::new(Code::Removed, Cost::Now, what).run(
+        "This node cannot verify the report. If that machine is not yours, block it and start your other nodes.\n\
+         If it is yours, run `quorate cluster status` there. If this node is no longer listed, run here",
         "quorate erase",
-    )
+    ))
 }
 
 fn outside(facts: &Facts) -> Problem {

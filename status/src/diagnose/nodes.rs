@@ -83,13 +83,13 @@ fn alone(facts: &Facts) -> Problem {
     // The remedies go from the safest to the most dangerous. A recovery is never offered as the command to copy.
     let other_causes = "\
         Look at them first, because they may still sign. Start those that are off, and check the network.\n\
-        If this node was replaced, or its cluster was recovered elsewhere, switch this node off and erase it.\n\
+        If this node was replaced, or its cluster was recovered elsewhere, switch this node off, or you could get slashed.\n\
         Only if the others are lost for good, use `quorate recover` here, as the last resort.";
     if !facts.address_changed {
         return problem.next(other_causes);
     }
     problem.next(format!(
-        "This node has changed its address. If the others have too, run `quorate setup` on each node, and it asks\n\
+        "This node has moved since it joined. If the others have too, run `quorate setup` on each node, and it asks\n\
          where they are now. In a script, follow it with `quorate cluster address NAME ADDRESS`.\n{other_causes}"
     ))
 }

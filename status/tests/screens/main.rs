@@ -55,6 +55,14 @@ fn each_code_has_a_situation() {
 }
 
 #[test]
+fn an_unauthenticated_report_of_removal_hides_no_risk_of_slashing() {
+    for name in ["other signer", "rival", "old node"] {
+        let reported = Facts { removal: facts("replaced node returns").removal, ..facts(name) };
+        assert_eq!(Status::of(reported).problems()[0], Status::of(facts(name)).problems()[0], "{name}");
+    }
+}
+
+#[test]
 fn green_has_no_problem_that_costs_rewards() {
     for (name, _) in SITUATIONS {
         let status = Status::of(facts(name));

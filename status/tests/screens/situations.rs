@@ -90,7 +90,8 @@ pub(crate) const SITUATIONS: &[Situation] = &[
     ("replaced node returns", |facts| {
         dead(facts, 1);
         dead(facts, 3);
-        facts.removal_reported_by = "10.0.0.4:7101".parse().ok();
+        let address = "10.0.0.4:7101".parse().unwrap();
+        facts.removal = Some(status::RemovalReport { address, has_newer_signature: false });
     }),
     ("reinstalled node", |it| dead(it, 3).silence = Some(Silence::OtherNode)),
     ("new node that never came", |it| {

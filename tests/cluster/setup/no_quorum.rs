@@ -33,7 +33,8 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     site.run(2, "setup --address 10.0.0.32").ends(0, found);
     assert!(site.signs(32, FIRST_LEVEL));
 
-    site.script(3, "setup --address 10.0.0.33 --yes").unwrap();
+    // n1 already knows where to look for the last node, so no answer is needed there.
+    site.until(3, "setup --address 10.0.0.33 --yes 2>&1", "nodes may fail now");
     site.until(2, "cluster status", "1 of 3 nodes may fail now");
 }
 
@@ -88,17 +89,26 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
         assert!(output.contains("quorate erase") && !output.contains("recover"), "{command}: {output}");
     }
     site.run(1, "erase").ends(1, "... (yes/no): «no» quorate: nothing was deleted.");
+    site.refuses(1, "erase --yes", "Only a person");
+    site.run(1, "recover").ends(1, "... WARNING: the node at * reports ... Continue anyway? (yes/no): «no» ...");
+
+    // A newer signature is enough for a script to erase the node, but still doesn't stop it.
+    assert!(site.signs(4, FIRST_LEVEL));
+    site.until(1, "status --json", r#""has_newer_signature":true"#);
     assert_eq!(site.pid(1), pid);
 
     site.script(1, "erase --yes").unwrap();
     assert!(!site.path(1, "data/keys").exists());
-    assert!(site.signs(4, FIRST_LEVEL));
+    assert!(site.signs(4, FIRST_LEVEL + 1));
 }
 
 #[test]
 fn recover_changes_nothing_without_a_lost_cluster() {
     let site = Site::of_three();
     site.run(1, "recover").ends(0, "This cluster has a quorum, so there is nothing to recover. ...");
+
+    site.script(5, SCRIPT).unwrap();
+    assert_eq!(site.script(5, "recover --yes").unwrap(), "", "a healthy single node must not print a join command");
 
     // Unlike `setup`, it never enrolls the key from scratch.
     let recover = "recover --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --yes";

@@ -103,6 +103,13 @@ fn every_entry_point_refuses_beside_a_local_signer_r42() {
         // Now it only accepts connections, as any other program on that port might.
         set_hazard(false);
         expect(&site, ENROLL, Warned("if that is your old signer, stop it"));
+
+        for command in ["key enable $BAKER", "key apply keys.toml", "cluster recover --watermarks backup"] {
+            set_hazard(false);
+            let waiting = site.run(1, command).play("... Type yes to continue:");
+            set_hazard(true);
+            waiting.ends(1, "«yes» quorate: no key was activated: another signer ...");
+        }
     });
 }
 
@@ -149,6 +156,12 @@ fn only_guided_commands_need_a_synced_octez_node_r42() {
     let warned = Warned("The chain cannot show another signer");
     let expected = Expected { guided: Refused("is not synced"), cluster_recover: warned, key_commands: warned };
     check_entry_points(&site, set_hazard, &expected);
+
+    // Those guided commands failed at their first request. The preflight check must also notice a later outage.
+    set_hazard(false);
+    let setup = site.run(2, &SCRIPT.replace("--yes", "--heartbeat-url later")).play("... (yes/no):");
+    set_hazard(true);
+    setup.ends(1, "«yes» quorate: no key was activated. The chain cannot show another signer: ...");
 }
 
 #[test]

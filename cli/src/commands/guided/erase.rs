@@ -111,16 +111,21 @@ async fn check_unneeded(machine: &Machine, config: &Config, yes: bool) -> Result
         return check_not_signing(machine, &status).await;
     }
 
-    let Some(reporter) = &status.removal_reported_by else {
+    let Some(report) = &status.removal else {
         return ask_if_unneeded("has no quorum").await;
     };
     let question = format!(
         "The node at {} reports that this node was removed, but this node cannot verify that.\n\
          Run `quorate cluster status` on a working node. Is {} missing from its list?",
-        reporter.short(),
+        report.address.short(),
         config.peers_address
     );
-    prompt::require(&question, yes, UNCHANGED).await
+
+    // Anyone can send such a report, so a script may act on it only with proof that the key signs without this node.
+    if yes && report.has_newer_signature {
+        return Ok(());
+    }
+    ask_person(&question).await
 }
 
 /// Returns the status of the node, or `None` if it is off or exits while we wait for it.
@@ -156,7 +161,8 @@ async fn check_not_signing(machine: &Machine, status: &Status) -> Result<(), Exi
 async fn ask_if_unneeded(state: &str) -> Result<(), ExitError> {
     let question = format!(
         "This node {state}, and its cluster may still need it. Run `quorate cluster status` on a node that works.\n\
-         Is this one missing from its list, or is that cluster gone for good?"
+         If this is your last node and you want to keep baking, answer no and run `quorate recover` instead.\n\
+         Is this one missing from that list, or is its cluster gone for good?"
     );
     ask_person(&question).await
 }

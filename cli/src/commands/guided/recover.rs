@@ -20,7 +20,7 @@ use crate::local::output::note;
 use crate::local::prompt;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 
-const UNCHANGED: &str = "nothing was changed.";
+const UNCHANGED: &str = "the recovery was not started.";
 
 /// Recovers from the disk of the last surviving node, once the operator has confirmed that the others are lost.
 pub(super) async fn from_survivor(
@@ -64,6 +64,7 @@ pub(super) async fn from_survivor(
     recovery_files::export_disk(machine)?;
     recovery_files::store_backups(machine, backups)?;
     machine.create(&[]).await?;
+    machine.listen_for_other_clusters().await?;
 
     // The disk can hold entries that the running node hadn't applied, including new keys and members.
     let old = read(&recovery_files::pending(machine))?;
@@ -84,9 +85,10 @@ pub(super) async fn from_backups(
     let keys = old.keys_to_activate(&reports);
 
     let mut preflight = prepare(machine, old, octez_node, options.yes).await?;
-    preflight.check_other_clusters(&keys).await?;
 
+    // If the backup predates a key rotation, a cluster that is still running has only the baker's current key.
     baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
+    preflight.check_other_clusters(&[keys.clone(), baker.hashes()].concat()).await?;
     options.secrets.store(machine, &mut baker, &old.enabled(), options.yes).await?;
 
     let confirm = async || confirm_old_nodes_off("the old nodes", options.yes).await;

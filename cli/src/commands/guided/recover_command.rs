@@ -6,8 +6,8 @@ use node::exit::ExitError;
 
 use super::keys::Add;
 use super::place::Place;
+use super::recover;
 use super::setup::{Goal, Setup};
-use super::{recover, recovery_files};
 use crate::local::machine::Machine;
 
 #[derive(Debug, clap::Args)]
@@ -29,13 +29,13 @@ pub(in crate::commands) struct Recover {
 impl Recover {
     pub(in crate::commands) async fn run(self, machine: &Machine) -> Result<(), ExitError> {
         let Self { backup, add, place, heartbeat_url } = self;
+        let setup = Setup { add, place, heartbeat_url, no_key: false, backup };
 
         // Fail before a new machine is asked any questions or given a configuration.
-        if backup.is_empty() && !machine.file.exists() && recovery_files::pending(machine).is_empty() {
+        if !machine.file.exists() && !setup.has_watermarks(machine) {
             return Err(recover::needs_backup());
         }
 
-        let setup = Setup { add, place, heartbeat_url, no_key: false, backup };
         setup.run_for(Goal::Recovery, machine).await
     }
 }

@@ -1,7 +1,6 @@
 //! `quorate setup`: from a new machine to a cluster of three, and on from wherever that was interrupted.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use node::config::HeartbeatUrl;
 use node::exit::{Exit, ExitError};
@@ -40,9 +39,6 @@ pub(in crate::commands) struct Setup {
     #[arg(long, conflicts_with = "authorized_key", num_args = 1.., value_name = "FILE", value_parser = crate::path_argument::parser())]
     pub(super) backup: Vec<PathBuf>,
 }
-
-/// How long a new node listens for a cluster that misses a node at its address. Such a cluster calls once a second.
-const LISTENING: Duration = Duration::from_secs(2);
 
 /// The answers about the baker.
 type Answers = (OctezNode, Baker);
@@ -95,20 +91,24 @@ impl Setup {
             invite::show_update(machine, address.short())?;
         }
 
-        let mut backups = self.backup.as_slice();
-        if status.me.is_none() {
-            machine.status_when(LISTENING, |status| !status.rivals.is_empty()).await?;
-        } else if lacks_quorum(&status) {
-            recover::from_survivor(machine, &self.add, &status, std::mem::take(&mut backups)).await?;
-        } else if status.nodes.len() > 1 && !status.keys.is_empty() {
-            recovery_files::archive(machine)?; // the others came back in time
-            if goal == Goal::Recovery && backups.is_empty() && status.old_nodes.is_empty() {
+        // The backups that still have to be applied, apart from those stored with an unfinished recovery.
+        let mut backups: &[PathBuf] = &[];
+        if lacks_quorum(&status) {
+            recover::from_survivor(machine, &self.add, &status, &self.backup).await?;
+        } else if status.keys.is_empty() {
+            recovery_files::store_backups(machine, &self.backup)?;
+            if status.me.is_none() {
+                machine.listen_for_other_clusters().await?;
+            }
+        } else {
+            backups = &self.backup;
+            if status.nodes.len() > 1 {
+                recovery_files::archive(machine)?; // the others came back in time
+            }
+            if goal == Goal::Recovery && !self.has_watermarks(machine) {
                 note("This cluster has a quorum, so there is nothing to recover.");
                 return next_steps::show_status(machine, &status);
             }
-        }
-        if status.keys.is_empty() {
-            recovery_files::store_backups(machine, std::mem::take(&mut backups))?;
         }
 
         match &self.add.secrets.signer {
@@ -125,11 +125,16 @@ impl Setup {
         self.grow(machine, waiting).await
     }
 
+    /// Returns whether there are backups to recover from, either given now or left by an unfinished recovery.
+    pub(super) fn has_watermarks(&self, machine: &Machine) -> bool {
+        !self.backup.is_empty() || !recovery_files::pending(machine).is_empty()
+    }
+
     /// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if the quorum is
     /// back, or if a recovery is the only option left.
     async fn rule_out_other_causes(&self, machine: &Machine, goal: Goal, has_moved: bool) -> Result<Status, ExitError> {
         let status = machine.node()?.status().await?;
-        if status.removal_reported_by.is_some() && goal == Goal::Setup {
+        if status.removal.is_some() && goal == Goal::Setup {
             return Err(no_quorum(&status));
         }
 
@@ -150,7 +155,7 @@ impl Setup {
             return Err(ExitError::failed(
                 "this node has no quorum yet, so it is not signing.\n\
                  Run `quorate setup` on each of the other nodes, which cannot start at a new address without it.\n\
-                 If that doesn't help, run `quorate check` here.",
+                 Then update your baker's load balancer with `quorate connect`, and run `quorate check` here.",
             ));
         }
         Ok(status)
@@ -245,8 +250,7 @@ impl Setup {
             note(&why_not);
             let next = "nothing was changed. To add this machine to your cluster, run `quorate invite`\n\
                         on a node that works. If all are lost, run in a terminal: quorate recover --backup FILE";
-            let lacks_watermarks = self.backup.is_empty() && recovery_files::pending(machine).is_empty();
-            if prompt::is_script() || goal == Goal::Recovery && lacks_watermarks {
+            if prompt::is_script() || goal == Goal::Recovery && !self.has_watermarks(machine) {
                 return Err(ExitError::failed(next));
             }
             let question = "Is that cluster gone for good? This machine then begins a new one.";

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use rules::member::Fingerprint;
 use rules::names::Address;
 use rules::state::NodeStatus;
+use status::{RemovalReport, Verdict};
 
 use super::card::Card;
 use super::rule::Side;
@@ -32,17 +33,22 @@ impl Inner {
 }
 
 impl Cluster {
-    /// Returns the address of a node that claims that this node was removed, unless this node has a quorum.
-    pub(crate) fn removal_reported_by(&self) -> Option<Address> {
-        let inner = &self.0;
-        let reporter = inner.with_cards(|side, announcements| {
-            let cards = announcements.iter().map(|announcement| &announcement.card);
-            cards.filter(|card| claims_removal(side, card)).map(|card| card.address.clone()).min()
+    /// Returns the best supported claim that this node was removed, unless this node has a quorum.
+    pub(crate) fn removal_report(&self) -> Option<RemovalReport> {
+        let report = self.0.with_cards(|side, announcements| {
+            announcements
+                .iter()
+                .filter(|announcement| claims_removal(side, &announcement.card))
+                .map(|announcement| RemovalReport {
+                    address: announcement.card.address.clone(),
+                    has_newer_signature: announcement.weight(side) == Some(Verdict::Disable),
+                })
+                .max_by_key(|report| report.has_newer_signature)
         })?;
 
-        let view = inner.view.borrow();
-        let has_quorum = view.responding_voters(&inner.times).count() > view.voters.len() / 2;
-        (!has_quorum).then_some(reporter)
+        let capabilities = self.capabilities();
+        let fault_tolerance = self.0.view.borrow().may_fail(&capabilities, &self.0.times);
+        fault_tolerance.is_none().then_some(report)
     }
 }
 
@@ -51,7 +57,7 @@ fn omits_this_node(side: &Side<'_>, card: &Card) -> bool {
 }
 
 /// Returns whether an announcement describes a later membership of this cluster that works without this node.
-fn claims_removal(side: &Side<'_>, card: &Card) -> bool {
+pub(super) fn claims_removal(side: &Side<'_>, card: &Card) -> bool {
     let Some((own_id, own)) = side.state.nodes.iter().find(|(_, node)| node.member.fingerprint == side.me) else {
         return false;
     };

@@ -7,6 +7,7 @@ use rules::state::KEYS_MAX;
 use status::Rival;
 use tokio::time::Instant;
 
+use super::removal::claims_removal;
 use crate::cluster::Cluster;
 use crate::request::reply::Failed;
 use status::OldNode;
@@ -25,8 +26,11 @@ impl From<Rival> for Failed {
 impl Cluster {
     /// Returns the rival that weighs most for each key, the heaviest first.
     pub fn rivals(&self) -> Vec<Rival> {
+        let is_reported_removed = self.removal_report().is_some();
         let all: BTreeSet<Rival> = self.0.with_cards(|side, cards| {
-            let claims = cards.iter().flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
+            // The cluster that has removed this node is reported separately. Advice to switch it off would be wrong.
+            let cards = cards.iter().filter(|met| !(is_reported_removed && claims_removal(side, &met.card)));
+            let claims = cards.flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
             let rivals = claims.filter_map(|(met, claim)| {
                 // A key for all chains is new on each unused one, which is no news.
                 let mut others = met.card.claims.iter().filter(|it| it.chain.is_some());
@@ -64,13 +68,7 @@ impl Cluster {
         };
         let before = seen.insert(rival.verdict, Instant::now());
         if before.is_none_or(|at| at.elapsed() > QUIET_TIME) {
-            match self.removal_reported_by() {
-                // The usual advice would be to switch off a healthy node.
-                Some(reporter) => {
-                    tracing::error!(%reporter, "this node has reportedly been removed; run `quorate check`")
-                }
-                None => tracing::error!("{rival}"),
-            }
+            tracing::error!("{rival}");
         }
     }
 }
