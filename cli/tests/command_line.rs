@@ -251,3 +251,30 @@ fn a_secret_in_the_wrong_place_is_not_printed_r32() {
         hidden(&["key", "enroll", "--authorized-keys-file", file]);
     }
 }
+
+#[test]
+fn a_pasted_key_may_have_several_lines() {
+    let dir = TestDir::new();
+    assert_eq!(dir.code(&["init"]), Some(0));
+    let secret = SecretKey::generate(Curve::Ed25519).unwrap();
+    let (key, text) = (secret.public_key(), secret.reveal().to_string());
+    let encrypted = secret.encrypt(b"typed").unwrap();
+    for typed in [
+        format!("\n\"name\": \"a\",\n\"value\": \"{text}\"\n"),
+        format!("Hash: tz1\nPublic Key: {key}\nSecret Key: {encrypted}\ntyped\n"),
+        format!("{}\n{}\n", &text[..40], &text[40..]),
+        format!(
+            "[ {{ \"name\": \"a\", \"value\": \"ledger://a\" }},\n{{ \"name\": \"b\",\n\"value\": \"{text}\" }} ]\nb\n"
+        ),
+    ] {
+        // `script` gives the command a terminal.
+        let output = Command::new("timeout")
+            .args(["60", "script", "-qec", "\"$QUORATE\" -c node.toml key import", "/dev/null"])
+            .env("QUORATE", env!("CARGO_BIN_EXE_quorate"))
+            .current_dir(dir.dir.path())
+            .stdin(File::open(dir.file("typed", &typed)).unwrap())
+            .output();
+        let said = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert!(said.contains(&key.hash().to_string()), "{said}");
+    }
+}

@@ -3,6 +3,7 @@
 pub(super) mod apply;
 pub(super) mod change;
 pub(super) mod check;
+mod chosen_password;
 mod copy;
 mod delete;
 pub(super) mod enroll;

@@ -12,7 +12,6 @@ use node::peers::invitation::{Code, CodeError};
 use tezos::{Curve, DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
-use super::secret_text::SHARE;
 use crate::local::{output, user};
 
 /// How often to ask for a password.
@@ -64,6 +63,11 @@ impl Passwords {
     pub(super) fn read(&self) -> Result<Vec<Password>, ExitError> {
         let file = self.password_file.as_ref().zip(self.file.take());
         file.map_or_else(|| Ok(Vec::new()), |(path, file)| read_passwords(path, &file))
+    }
+
+    /// Adds passwords to try before prompting for one.
+    pub(super) fn add_candidates<'a>(&self, candidates: impl Iterator<Item = &'a str>) {
+        self.known.borrow_mut().extend(candidates.map(|candidate| Password::new(candidate.as_bytes())));
     }
 
     /// Decrypts a secret. `own` is the password of the keystore, if it has one.
@@ -126,9 +130,15 @@ fn code(password: &Password) -> Result<Code, CodeError> {
 fn open(encrypted: &EncryptedSecretKey, typed: &Password, locked: Locked) -> Result<Option<SecretKey>, ExitError> {
     let generated = code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
     let opened = match generated.ok().and_then(|password| password.open(encrypted).ok()) {
-        // The secret of a share is a key too. Only its password shows what it is.
-        Some(_) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
-            return Err(ExitError::failed(SHARE));
+        // A share's secret looks like any other key. The password is only a clue, because users can choose a password
+        // of the same form for a full key.
+        Some(secret) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
+            output::note(&format!(
+                "WARNING: this looks like the password of a share. If you copied the secret out of a share file, {} \
+                 is not your key; pass the entire share file to `quorate key import` instead",
+                secret.public_key().hash()
+            ));
+            Ok(secret)
         }
         Some(secret) => Ok(secret),
         None if locked == Locked::WholeKey => locked.with(typed.as_bytes()).open(encrypted),

@@ -99,7 +99,11 @@ impl SecretInput {
     pub(super) fn key_in(&self, text: &str, own: Option<&PasswordSource>) -> Result<SecretKey, ExitError> {
         let (mut name, names) = (self.octez_name.clone(), secret_text::names(text));
         if name.is_none() && names.len() > 1 && io::stdin().is_terminal() {
-            name = Some(output::ask(&format!("Which key ({})? ", line(&names.join(", "))))?);
+            let answer = typed_ahead(text).find(|answer| self.file.is_none() && names.contains(&(*answer).into()));
+            name = Some(match answer {
+                Some(answer) => answer.to_owned(),
+                None => output::ask(&format!("Which key ({})? ", line(&names.join(", "))))?,
+            });
         }
         let secret = secret_text::find(text, name.as_deref());
         match secret.map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))? {
@@ -162,14 +166,23 @@ impl SecretInput {
             text.map_err(|error| ExitError::io(format!("{place} {error}")))
         };
         match self.opened.as_slice() {
-            [] if io::stdin().is_terminal() => Ok(vec![output::pasted(
-                "paste the secret key (it stays hidden), then press Enter: ",
-                secret_text::continues,
-            )?]),
+            [] if io::stdin().is_terminal() => {
+                let prompt = "paste the secret key (it stays hidden), then press Enter: ";
+                let text = output::pasted(prompt, secret_text::continues)?;
+                self.passwords.add_candidates(typed_ahead(&text));
+                Ok(vec![text])
+            }
             [] => Ok(vec![read(&"standard input", &mut io::stdin())?]),
             files => files.iter().map(|(path, file)| read(&path.display(), &mut &*file)).collect(),
         }
     }
+}
+
+/// Returns the lines that may answer the next two prompts, for the key's name and its password.
+///
+/// We read a paste to its end so that none of it reaches the shell, which also consumes answers that were typed ahead.
+fn typed_ahead(pasted: &str) -> impl Iterator<Item = &str> {
+    pasted.lines().rev().filter(|answer| !answer.is_empty()).take(2)
 }
 
 fn damaged_share(what: impl std::fmt::Display) -> ExitError {

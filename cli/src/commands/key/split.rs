@@ -1,8 +1,8 @@
 //! `quorate key split`: splits tz4 keys into one share for each node. It needs no node, and no network.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::{self, Path, PathBuf};
+use std::{io, slice};
 
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
@@ -15,9 +15,10 @@ use serde::Serialize;
 use tezos::printed::shell;
 use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing, SharingError, Signature, SplitNumber};
 
+use super::chosen_password;
 use super::secret_input::SecretInput;
 use super::shares::EXPERIMENTAL;
-use super::whole_key::WholeKey;
+use super::whole_key::{self, WholeKey};
 use crate::local::output;
 
 #[derive(Debug, clap::Args)]
@@ -31,7 +32,8 @@ pub(in crate::commands) struct Split {
     /// New or empty directory for the shares. Each node gets a directory in it
     #[arg(long, default_value = "split", value_name = "DIR", value_parser = crate::path_argument::parser())]
     out: PathBuf,
-    /// New file for the whole key, outside that directory. Its password is generated
+    /// New file for the whole key, outside that directory. Its password is generated. Default for a new key:
+    /// `whole.key` next to the shares, with a password that you choose
     #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
     whole_key: Option<PathBuf>,
     /// Create a companion key too
@@ -43,7 +45,7 @@ pub(in crate::commands) struct Split {
     /// Which key of `secret_keys`, by its name in octez
     #[arg(long, value_name = "NAME", requires = "key")]
     name: Option<String>,
-    /// File with the password of `--key`. Default: a prompt
+    /// File with the password of `--key`, or of a new key without `--whole-key`. Default: a prompt
     #[arg(long, value_name = "FILE", value_parser = crate::path_argument::parser())]
     password_file: Option<PathBuf>,
     /// Number of this split, if a node asks for one. Default: the next one of the whole key
@@ -57,8 +59,16 @@ pub(in crate::commands) struct Split {
     json: bool,
 }
 
-/// The minimum length of a chosen password, and the number of different characters in it.
-const PASSWORD_MIN: (usize, usize) = (12, 6);
+/// Where the full key is stored, and what that implies for this split.
+struct Storage {
+    /// The file that this command created, if any.
+    new_file: Option<PathBuf>,
+    generated_password: Option<String>,
+    /// A key in Octez's format has no split counter, so only `--number` can number its splits.
+    number: Option<u64>,
+    /// Whether all shares go directly into `--out`, as in version 0.6.0, instead of one directory per node.
+    is_flat: bool,
+}
 
 /// What the command has made.
 #[derive(Serialize)]
@@ -98,27 +108,12 @@ impl Split {
         self.check_place()?;
         let mut input = SecretInput::of(self.key.clone(), self.name.clone(), self.password_file.clone());
         input.open()?;
-        let (keys, mut whole) = self.keys(&input)?;
-        let (mut new_file, mut whole_key_password) = (self.whole_key.clone(), None);
-        let last = whole.as_ref().map_or(0, |whole| whole.splits);
-        if new_file.is_some() {
-            whole = Some(WholeKey::new(&keys, whole_key_password.insert(password()?).as_bytes(), false)?);
-        } else if self.key.is_none() {
-            whole = Some(WholeKey::new(&keys, chosen_password(&input)?.as_bytes(), true)?);
-            new_file = Some(self.out.join("whole.key"));
-        }
-        let number = last.saturating_add(1).max(self.number.unwrap_or_default().into());
-        let number = Some(number).filter(|_| whole.is_some() || self.number.is_some());
-        disk::create_dir(&self.out).map_err(ExitError::io)?;
-        // First, because shares without it could not be made again, and no number may be used twice.
-        if let Some((whole, path)) = whole.as_mut().zip(new_file.as_ref().or(self.key.as_ref())) {
-            whole.splits = number.unwrap_or_default();
-            match new_file {
-                Some(_) => whole.write(path)?,
-                None => whole.write_again(path),
-            }
-        }
-        let is_flat = whole.is_none_or(|whole| whole.chosen_password);
+        let (keys, source) = self.keys(&input)?;
+
+        // Store the full key first: without it the shares could never be replaced, and no number may be used twice.
+        let Storage { new_file, generated_password: whole_key_password, number, is_flat } =
+            self.store_whole_key(&keys, source, &input)?;
+
         let passwords = holders.iter().map(|node| Ok((*node, password()?))).collect::<Result<_, ExitError>>()?;
         let made = keys.iter().map(|key| self.write_shares(key, (threshold, number), &passwords, is_flat));
         // Nobody has seen the password of a new file.
@@ -140,6 +135,64 @@ impl Split {
         }
         output::note(EXPERIMENTAL);
         Ok(())
+    }
+
+    /// Creates `--out`, then writes the full key to a new file or counts this split in `source`.
+    fn store_whole_key(
+        &self,
+        keys: &[SecretKey],
+        source: Option<WholeKey>,
+        input: &SecretInput,
+    ) -> Result<Storage, ExitError> {
+        if let ([key], None, None) = (keys, &self.key, &self.whole_key) {
+            return self.store_next_to_shares(key, &chosen_password::read(&input.passwords)?);
+        }
+
+        disk::create_dir(&self.out).map_err(ExitError::io)?;
+        let number = self.number_after(source.as_ref().map_or(0, |source| source.splits));
+
+        if let Some(path) = &self.whole_key {
+            let password = password()?;
+            WholeKey::new(keys, password.as_bytes(), false, number)?.write(path)?;
+            return Ok(Storage {
+                new_file: Some(path.clone()),
+                generated_password: Some(password),
+                number: Some(number),
+                is_flat: false,
+            });
+        }
+
+        if let (Some(mut source), Some(path)) = (source, &self.key) {
+            source.splits = number;
+            source.write_again(path);
+            let is_flat = source.chosen_password;
+            return Ok(Storage { new_file: None, generated_password: None, number: Some(number), is_flat });
+        }
+
+        let number = self.number.map(|_| number);
+        if let Some(number) = number {
+            let next = number.saturating_add(1);
+            output::note(&format!("warning: this key file cannot count its splits; next time, add `--number {next}`"));
+        }
+        Ok(Storage { new_file: None, generated_password: None, number, is_flat: true })
+    }
+
+    /// Writes `whole.key` into `--out`. Scripts for version 0.6.0 rely on Octez's format: they can pass the file to
+    /// Octez, or repeatedly split a read-only copy. `--number` is newer, and requires the format with a counter.
+    fn store_next_to_shares(&self, key: &SecretKey, password: &Password) -> Result<Storage, ExitError> {
+        disk::create_dir(&self.out).map_err(ExitError::io)?;
+        let path = self.out.join("whole.key");
+
+        let number = self.number.map(|_| self.number_after(0));
+        match number {
+            Some(number) => WholeKey::new(slice::from_ref(key), password.as_bytes(), true, number)?.write(&path)?,
+            None => whole_key::write_in_octez_format(&path, key, password.as_bytes())?,
+        }
+        Ok(Storage { new_file: Some(path), generated_password: None, number, is_flat: true })
+    }
+
+    fn number_after(&self, previous: u64) -> u64 {
+        previous.saturating_add(1).max(self.number.unwrap_or_default().into())
     }
 
     fn holders(&self) -> Result<(BTreeSet<u64>, usize), ExitError> {
@@ -166,9 +219,6 @@ impl Split {
             known.unwrap_or_default()
         };
         let what = match (&self.whole_key, &self.key, &self.password_file) {
-            (None, None, None) => {
-                "name a file for the whole key, on a medium that stays offline, with `--whole-key FILE`"
-            }
             (Some(file), ..) if file.symlink_metadata().is_ok() => {
                 "the file of `--whole-key` exists already; to split its key again, use `--key` instead"
             }
@@ -311,23 +361,4 @@ fn check_empty(dir: &Path) -> Result<(), ExitError> {
 
 fn password() -> Result<String, ExitError> {
     Ok(Code::random().map_err(ExitError::io)?.to_string())
-}
-
-/// Returns the password that a script for version 0.6.0 has chosen. Its owner must be able to type it, years later.
-fn chosen_password(input: &SecretInput) -> Result<Password, ExitError> {
-    let mut lines = input.passwords.read()?;
-    let password = lines.pop().unwrap_or_else(|| Password::new(b""));
-    let (bytes, (length, kinds)) = (password.as_bytes(), PASSWORD_MIN);
-    let what = match password.unseen() {
-        _ if !lines.is_empty() => "several lines".to_owned(),
-        Some(what) => what.to_owned(),
-        None if bytes.len() >= length && BTreeSet::from_iter(bytes).len() >= kinds => return Ok(password),
-        None => format!("fewer than {length} characters, or too few different ones"),
-    };
-    Err(ExitError::new(
-        Exit::Password,
-        format!(
-            "the new password has {what}, so nothing was written; for a generated one, use `--whole-key FILE` instead"
-        ),
-    ))
 }

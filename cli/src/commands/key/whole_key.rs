@@ -1,4 +1,4 @@
-//! The file with the whole keys of a split. Only `quorate key split` reads it.
+//! The file with the whole keys of a split. Only `quorate key split` reads its JSON format.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub(super) struct WholeKey {
     whole_key_format: u32,
     /// The number of the last split.
     pub(super) splits: u64,
-    /// Whether its password was chosen, by a script for version 0.6.0. That also expects all shares in one directory.
+    /// Whether it was created without `--whole-key`. Scripts that do so expect all shares in one directory.
     pub(super) chosen_password: bool,
     /// The consensus key first.
     keys: Vec<Key>,
@@ -34,7 +34,12 @@ struct Key {
 }
 
 impl WholeKey {
-    pub(super) fn new(keys: &[SecretKey], password: &[u8], chosen_password: bool) -> Result<Self, ExitError> {
+    pub(super) fn new(
+        keys: &[SecretKey],
+        password: &[u8],
+        chosen_password: bool,
+        splits: u64,
+    ) -> Result<Self, ExitError> {
         let password = Locked::WholeKey.with(password);
         let keys = keys.iter().map(|key| {
             Ok(Key {
@@ -42,7 +47,7 @@ impl WholeKey {
                 locked: key.encrypt(password.as_bytes()).map_err(ExitError::io)?,
             })
         });
-        Ok(Self { whole_key_format: FORMAT, splits: 0, chosen_password, keys: keys.collect::<Result<_, ExitError>>()? })
+        Ok(Self { whole_key_format: FORMAT, splits, chosen_password, keys: keys.collect::<Result<_, ExitError>>()? })
     }
 
     /// Returns whether a text is such a file, or a piece of one.
@@ -72,6 +77,12 @@ impl WholeKey {
             output::note(&format!("warning: {path} cannot count this split; next time, add `--number {next}`"));
         }
     }
+}
+
+/// Writes a key as one `encrypted:` line, which Octez can import.
+pub(super) fn write_in_octez_format(path: &Path, key: &SecretKey, password: &[u8]) -> Result<(), ExitError> {
+    let encrypted = key.encrypt(password).map_err(ExitError::io)?;
+    disk::write_atomically(path, &[encrypted.to_string().as_bytes(), b"\n"]).map_err(ExitError::io)
 }
 
 /// Warns of a whole key that has come to this machine.
