@@ -44,10 +44,12 @@ impl FromStr for KeyRef {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match ["edpk", "sppk", "p2pk", "BLpk"].iter().any(|start| text.contains(start)) {
-            true => copied(text).map(Self::Public),
-            false => copied(text).map(Self::Hash),
+        // A prefix only counts at the start of a word, because a hash can contain the same letters by chance.
+        let is_public_key = |word: &str| ["edpk", "sppk", "p2pk", "BLpk"].iter().any(|prefix| word.starts_with(prefix));
+        if text.split(|c: char| !c.is_ascii_alphanumeric()).any(is_public_key) {
+            return copied(text).map(Self::Public);
         }
+        copied(text).map(Self::Hash)
     }
 }
 
