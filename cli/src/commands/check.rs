@@ -6,6 +6,7 @@ pub(super) mod devices;
 pub(super) mod findings;
 mod machine;
 mod requests;
+mod signers;
 pub(super) mod wallets;
 
 use std::path::Path;

@@ -214,7 +214,7 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
         let what = format!("{}: log.level: {error}", file.display());
         return Err(ExitError::new(Exit::Config, what));
     }
-    config.heartbeat_url.iter().try_for_each(HeartbeatUrl::check).map_err(|what| ExitError::new(Exit::Config, what))?;
+    config.heartbeat_url.iter().try_for_each(check_heartbeat_url)?;
     config.check_disks()?;
     // The node must be able to open these files. Any user may check the rest.
     user::become_owner(&config).ok();
@@ -237,5 +237,17 @@ fn check_config(file: &Path) -> Result<(), ExitError> {
         AuditFile::check(path)?;
     }
     output::line(&format!("{} is valid", file.display()));
+    Ok(())
+}
+
+/// Rejects the example URL from the manual. Other placeholders only cause a warning, because version 0.6.0 accepted
+/// them and scripts may validate a template before filling it in.
+fn check_heartbeat_url(url: &HeartbeatUrl) -> Result<(), ExitError> {
+    let Err(problem) = url.check() else { return Ok(()) };
+    if url.secret().as_str().ends_with("...") {
+        return Err(ExitError::new(Exit::Config, problem));
+    }
+
+    output::note(&format!("warning: {problem}"));
     Ok(())
 }

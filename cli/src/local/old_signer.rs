@@ -170,6 +170,11 @@ fn usual_addresses(own_listener: SocketAddr) -> Vec<OldSigner> {
 }
 
 impl OldSigner {
+    /// Returns whether the signer confirms that it holds `key`.
+    pub(crate) async fn serves(&self, key: PublicKeyHash) -> bool {
+        timeout(PATIENCE, self.has(key)).await == Ok(Some(true))
+    }
+
     /// Returns whether both have the same port or path. A machine has several names.
     fn is_like(&self, other: &Self) -> bool {
         self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()

@@ -9,7 +9,7 @@ use status::{Code, Cost, NodeReport, Problem, Status, needed_keys};
 use tezos::{ChainId, PublicKeyHash};
 
 use super::findings::{Findings, found};
-use super::wallets::old_signers;
+use super::signers;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
@@ -52,7 +52,7 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
         if reports.signers.iter().all(|it| open_to_others(it).is_none()) {
             let scan = old_signer::scan(&[], &enabled, &reports, config.signer.listen).await;
             findings.notes.extend(scan.doubts.iter().map(|doubt| format!("Note: {doubt}.")));
-            let old = old_signer(machine, status, &reports, &enabled, &scan);
+            let old = old_signer(machine, status, &reports, &enabled, &scan).await;
             findings.add(
                 "no signer at the usual ports of this machine, in its processes or in its units has your keys",
                 old,
@@ -77,7 +77,7 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     Ok(())
 }
 
-fn old_signer(
+async fn old_signer(
     machine: &Machine,
     status: &Status,
     reports: &KeyReports,
@@ -88,7 +88,7 @@ fn old_signer(
     programs.retain(|it| !it.is_one_of(&reports.signers) && !it.is_one_of(&machine.signers()));
     let mut old = match scan.dangers.first() {
         Some(danger) => found(Cost::Stake, danger),
-        None => old_signers(&programs, keys).next()?.1,
+        None => most_serious_signer(machine, &programs, keys).await?,
     };
     if reports.keys.iter().any(|key| !key.loaded && status.is_in_device(&key.public_key_hash)) {
         let own = match reports.signers.first() {
@@ -99,6 +99,18 @@ fn old_signer(
         old.next = format!("If it is meant for the device of this node, keep it: {own}.{otherwise}{}", old.next);
     }
     Some(old)
+}
+
+async fn most_serious_signer(machine: &Machine, programs: &[Program], keys: &[PublicKeyHash]) -> Option<Problem> {
+    let mut findings = signers::inspect(programs, keys).await;
+
+    // On a packaged node, every release has failed the check while a signer with unknown keys is running.
+    for (signer, problem) in &mut findings {
+        if signer.pid.is_some() && machine.is_service() {
+            problem.cost = problem.cost.min(Cost::Later);
+        }
+    }
+    findings.into_iter().map(|(_, problem)| problem).min_by_key(|problem| problem.cost)
 }
 
 /// Says when each node has last passed a drill.

@@ -27,7 +27,8 @@ pub(super) async fn look(
         match wallet.aliases() {
             Some(aliases) => wallets.push((wallet, aliases)),
             None => unread.push(
-                found(Cost::Later, format!("The wallet {} cannot be read", wallet.0.display()))
+                // It may belong to an unrelated user, so it doesn't fail the check.
+                found(Cost::Nothing, format!("The wallet {} cannot be read", wallet.0.display()))
                     .next("It may have your secret key. Run this as root, and check that octez-client can read it."),
             ),
         }
@@ -68,7 +69,8 @@ pub(super) async fn look(
         findings.add("no wallet here bypasses Quorate", bypassing);
     }
     programs.retain(|it| !it.is_one_of(&machine.signers()));
-    findings.add("no signer here has these keys", old_signers(&programs, &Vec::from_iter(enrolled)).map(|(_, it)| it));
+    let other_signers = super::signers::inspect(&programs, &Vec::from_iter(enrolled)).await;
+    findings.add("no signer here has these keys", other_signers.into_iter().map(|(_, problem)| problem));
     let asked = BTreeSet::from_iter(aliases().filter(|it| is_ours(it)).map(|it| it.key).chain(given));
     if !asked.is_empty() {
         let problem = |key| found(Cost::Now, format!("Your baker asks for {key}, which is not enrolled"));
@@ -129,7 +131,7 @@ pub(in crate::commands) fn old_signers<'a>(
                 let next = "If a baker asks it too, you get slashed. Take that key out of it, or stop it for good";
                 (Cost::Stake, format!("has {key}"), next)
             }
-            None => (Cost::Later, "its keys cannot be seen".to_owned(), "Only if it has your key, stop it for good"),
+            None => (Cost::Nothing, "its keys cannot be seen".to_owned(), "Only if it has your key, stop it for good"),
         };
         let state = if signer.pid.is_some() { "runs here" } else { "starts with this machine" };
         let problem = found(cost, format!("The signer {} {state}, and {what}", signer.name()));
