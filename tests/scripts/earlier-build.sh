@@ -10,18 +10,33 @@ export ROCKSDB_LIB_DIR
 build=$CARGO_TARGET_DIR/earlier
 trap 'rm -rf "$build"' EXIT
 trap 'exit 1' HUP INT TERM
+rm -rf "$build"
+
+# We build in a separate directory, so that `debug/quorate` is never an earlier program, not even after an interrupted build. It shares the
+# compiled dependencies as hard links, and uses the features and the profile of the tests, so that little has to be compiled again.
+create_target_dir() {
+	mkdir -p "$build/target/debug"
+	# Cargo writes to the files in the first two directories, so they are real copies.
+	(cd "$CARGO_TARGET_DIR/debug" && cp -a .fingerprint build "$build/target/debug" && cp -al deps "$build/target/debug")
+	sed -n '/^\[profile.try/q; /^\[profile.dev/,$p' Cargo.toml >"$build/profile.toml"
+}
+
+compile() (
+	rm -rf "$build/source"
+	mkdir "$build/source"
+	git archive "$1" | tar -x -C "$build/source"
+	cd "$build/source"
+	# Cargo identifies our crates by version number and modification time, so it could mistake another commit's output for this one's.
+	cargo clean --target-dir ../target --workspace
+	cargo build --target-dir ../target --config ../profile.toml --workspace --examples --bin quorate
+)
+
 for commit; do
 	program=$CACHE/quorate-$commit
 	if [ ! -e "$program" ] && git cat-file -e "$commit^{commit}" 2>/dev/null; then
-		# In a separate directory, so that `debug/quorate` is never the earlier program, not even after an interrupted build. It shares
-		# the compiled dependencies as hard links, and has the features and the profile of the tests, so that only our own crates are compiled again.
-		rm -rf "$build"
-		mkdir -p "$build/source" "$build/target/debug"
-		# Cargo writes to the files in the first two directories, so they are real copies.
-		(cd "$CARGO_TARGET_DIR/debug" && cp -a .fingerprint build "$build/target/debug" && cp -al deps "$build/target/debug")
-		git archive "$commit" | tar -x -C "$build/source"
-		sed -n '/^\[profile.try/q; /^\[profile.dev/,$p' Cargo.toml >"$build/profile.toml"
-		(cd "$build/source" && CARGO_TARGET_DIR=$build/target cargo build --config ../profile.toml --workspace --examples --bin quorate >&2)
+		# The commits share one directory, so dependencies that we have since dropped are compiled only once.
+		[ -d "$build" ] || create_target_dir
+		compile "$commit" >&2
 		cp "$build/target/debug/quorate" "$program.new"
 		mv "$program.new" "$program"
 	fi
