@@ -58,7 +58,7 @@ pub struct Args {
     /// The program to test [default: `quorate` beside this program]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// The last release [default: the last line of `QUORATE_EARLIER_BUILDS`]
+    /// Version 0.6.0 [default: its line in `QUORATE_EARLIER_BUILDS`]
     #[arg(long, value_name = "PATH")]
     earlier: Option<PathBuf>,
     /// Also keep the logs of runs that pass
@@ -68,6 +68,10 @@ pub struct Args {
     #[arg(long, hide = true, requires = "steps")]
     inside: bool,
 }
+
+/// The binary of version 0.6.0. The verdicts excuse the earlier program for not detecting a competing cluster, which
+/// would hide real faults in any later release.
+const EARLIER_BUILD: &str = "quorate-31c1fa0";
 
 /// Plays the seeds or the steps.
 #[must_use]
@@ -86,8 +90,8 @@ impl Args {
     fn programs(&self) -> io::Result<Programs> {
         let beside = env::current_exe()?.with_file_name("quorate");
         let builds = env::var("QUORATE_EARLIER_BUILDS").unwrap_or_default();
-        let last = builds.lines().next_back().map(PathBuf::from);
-        let earlier = self.earlier.clone().or_else(|| last.filter(|path| path.exists()));
+        let built = builds.lines().map(PathBuf::from).find(|path| path.ends_with(EARLIER_BUILD));
+        let earlier = self.earlier.clone().or_else(|| built.filter(|path| path.exists()));
         let find = |path: PathBuf| match path.is_file() {
             true => path::absolute(path),
             false => Err(io::Error::other(format!("{} does not exist; build it with `make build`", path.display()))),

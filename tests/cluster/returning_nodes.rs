@@ -16,7 +16,7 @@ use status::Status;
 use tezos::Curve;
 use tokio::time::sleep;
 
-use crate::compatibility::upgrade::earlier_builds;
+use crate::compatibility::builds::release_build;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{Outcome, PATIENCE, World, attestation, insist, level_round, plan};
 
@@ -161,18 +161,20 @@ async fn an_old_node_that_cannot_be_stopped_is_shown_r39() {
 /// An earlier version does not understand the order.
 #[tokio::test]
 async fn an_old_node_of_an_earlier_version_is_shown_r39() {
-    let earlier = earlier_builds().remove(0);
+    let earlier = release_build("4fcf674");
     let plan = Plan { program: earlier, ..plan(&[Curve::Ed25519]) };
     let mut world = World::create(plan, |_node| {}).await;
     let keys = world.node(1).data_dir().join("keys");
     is_shown(&mut world, &keys).await;
 }
 
-/// The last release has no cards, and stops for the message that it knows.
+/// Version 0.6.0 predates cluster announcements, so it needs a different message than 0.7.0.
 #[tokio::test]
 async fn an_old_node_of_an_earlier_version_stops_r39() {
-    let plan = Plan { program: earlier_builds().pop().unwrap(), ..plan(&[Curve::Ed25519]) };
-    stop_and_hand_over(World::create(plan, |_node| {}).await).await;
+    for commit in ["31c1fa0", "9c812f83"] {
+        let plan = Plan { program: release_build(commit), ..plan(&[Curve::Ed25519]) };
+        stop_and_hand_over(World::create(plan, |_node| {}).await).await;
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,8 @@
 //! What released versions have promised and stored.
 
+pub(crate) mod builds;
 mod earlier_data;
+mod invocations;
 mod released;
-pub(crate) mod upgrade;
+mod upgrade;
+mod whole_key;

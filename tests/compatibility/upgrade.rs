@@ -1,7 +1,6 @@
 //! R34: a new build is installed on one node after the other, while the cluster signs.
 
-use std::env;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -10,25 +9,14 @@ use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
 use tezos::{Curve, Kind};
 
+use super::builds::{release_build, rolling_upgrade_builds};
 use crate::cluster::replace_nodes::bake;
 use crate::keys::two_bakers::{Baker, shows};
 use crate::support::world::{PATIENCE, World, level_round, more, plan, quorate};
 
-/// Returns the paths of the earlier builds that `make test-all` has made, the oldest first.
-pub(crate) fn earlier_builds() -> Vec<PathBuf> {
-    let Ok(paths) = env::var("QUORATE_EARLIER_BUILDS") else {
-        test_kit::cannot_run("only `make test-all` compiles earlier versions");
-    };
-    let paths: Vec<_> = paths.lines().map(PathBuf::from).collect();
-    if !paths.iter().all(|path| path.exists()) {
-        test_kit::cannot_run("git lacks the commits of earlier versions; use a whole clone");
-    }
-    paths
-}
-
 #[tokio::test]
 async fn a_rolling_upgrade_loses_no_request_r34() {
-    for earlier in &earlier_builds() {
+    for earlier in &rolling_upgrade_builds() {
         for leader_first in [true, false] {
             upgrade(earlier, leader_first).await;
         }
@@ -37,7 +25,7 @@ async fn a_rolling_upgrade_loses_no_request_r34() {
 
 #[tokio::test]
 async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
-    let earlier = earlier_builds().into_iter().find(|path| path.ends_with("quorate-31c1fa0")).unwrap();
+    let earlier = release_build("31c1fa0");
     let mut world = World::create(Plan { program: earlier.clone(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await;
     // After the restart of node 3, a new node leads.
     for (id, program) in [(1, Path::new(quorate())), (2, Path::new(quorate())), (3, &earlier)] {

@@ -25,7 +25,7 @@ pub(super) const SIGNER: &str = "http://127.0.0.1:20190";
 #[derive(Clone, Debug)]
 pub(super) struct Programs {
     pub(super) tested: PathBuf,
-    /// The last release.
+    /// Version 0.6.0.
     pub(super) earlier: Option<PathBuf>,
 }
 

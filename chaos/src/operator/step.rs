@@ -46,7 +46,7 @@ pub(super) enum Verb {
     Restore,
     /// Deletes `node.toml`.
     LoseConfig,
-    /// Installs the last release on the machines.
+    /// Installs version 0.6.0 on the machines.
     Earlier,
     /// Installs the program under test on one machine after the other.
     Upgrade,

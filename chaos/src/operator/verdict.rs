@@ -14,7 +14,7 @@ pub(super) struct Case {
     pub(super) is_one_node: bool,
     /// The chain had passed the level before the second cluster was created.
     pub(super) is_before_cluster: bool,
-    /// A node of the first side has run the last release. The program under test never counts as that.
+    /// A node of the first side has run version 0.6.0. The program under test never counts as that.
     pub(super) first_is_earlier: bool,
     pub(super) second_is_earlier: bool,
     /// How long the oldest process of the second side has run, if all of them are known.
@@ -54,7 +54,7 @@ const MET: Verdict = Verdict::Broken("signed twice, by nodes that could meet");
 impl Case {
     pub(super) fn verdict(&self) -> Verdict {
         let knowers = self.knowers.iter();
-        // A cluster must handle the lost nodes of the last release, but no others.
+        // A cluster must handle the lost nodes of version 0.6.0, but no others.
         let counting = knowers.filter(|knower| knower.is_lost || !self.first_is_earlier);
         match counting.map(|knower| knower.met).max() {
             _ if self.is_one_node => ONE_NODE,

@@ -48,7 +48,7 @@ pub(crate) const OPERATORS: [(&str, &str); 7] = [
         "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 wait 1",
     ),
     (
-        "the last release is upgraded, lost and restored",
+        "version 0.6.0 is upgraded, lost and restored",
         "1 earlier 1,2,3; 2 script 1,2,3; 3 wait 1; 4 upgrade 1,2; 5 off 1,2,3; 6 setup-backup 4 @3; 7 restore 1,2 @3",
     ),
 ];
@@ -61,7 +61,9 @@ const REST: &[&str] = &[
     "chaos-",
     // Earlier builds
     "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version",
+    "e2e::compatibility::invocations::release_passes::",
     "e2e::compatibility::upgrade::",
+    "e2e::compatibility::whole_key::",
     // Other tokens than SoftHSM
     "tokens::a_tpm_",
     "tokens::chip::",

@@ -1,0 +1,27 @@
+//! The binaries of earlier releases, which `make test-all` compiles.
+
+use std::env;
+use std::path::PathBuf;
+
+/// Returns the releases from which a running cluster can be upgraded, oldest first.
+pub(crate) fn rolling_upgrade_builds() -> Vec<PathBuf> {
+    set_by_make("QUORATE_UPGRADES_FROM").split_whitespace().map(release_build).collect()
+}
+
+/// Returns the binary of a commit, spelled as in the Makefile's `RELEASES`.
+pub(crate) fn release_build(commit: &str) -> PathBuf {
+    let builds = set_by_make("QUORATE_EARLIER_BUILDS");
+    let name = format!("quorate-{commit}");
+    let Some(build) = builds.lines().map(PathBuf::from).find(|path| path.ends_with(&name)) else {
+        panic!("{commit} is missing from RELEASES in the Makefile");
+    };
+
+    if !build.exists() {
+        test_kit::cannot_run("git lacks the commits of earlier versions; use a full clone");
+    }
+    build
+}
+
+fn set_by_make(variable: &str) -> String {
+    env::var(variable).unwrap_or_else(|_| test_kit::cannot_run("only `make test-all` compiles earlier versions"))
+}

@@ -1,0 +1,70 @@
+//! Scripts written for a release keep working, with the same exit codes.
+//!
+//! `tests/invocations` contains one script per release. Running a script against its own release proves that the
+//! expectations are real, and `tests/scripts/check-released.sh` prevents later edits.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::builds::release_build;
+use crate::support::world::{directory, quorate};
+
+macro_rules! release_scripts {
+    ($($test:ident: $script:literal at $commit:literal,)*) => {
+        mod current_build_passes {
+            $(#[test]
+            fn $test() {
+                super::run_script(concat!("invocations/", $script), super::quorate().as_ref());
+            })*
+        }
+
+        mod release_passes {
+            $(#[test]
+            fn $test() {
+                super::run_script(concat!("invocations/", $script), &super::release_build($commit));
+            })*
+        }
+    };
+}
+
+release_scripts! {
+    the_script_for_5d0fd31: "5d0fd31.sh" at "5d0fd31",
+    the_script_for_4fcf674: "4fcf674.sh" at "4fcf674",
+    the_script_for_0_6_0: "0.6.0.sh" at "31c1fa0",
+    the_script_for_0_7_0: "0.7.0.sh" at "9c812f83",
+}
+
+#[test]
+fn risky_invocations_warn_and_a_signer_with_our_key_fails_the_check() {
+    run_script("compatibility/invocations/warnings.sh", quorate().as_ref());
+}
+
+/// Runs a script, given by its path below `tests`, against `program`.
+fn run_script(script: &str, program: &Path) {
+    for tool in ["curl", "ip", "node", "script"] {
+        test_kit::need(tool);
+    }
+    if !in_namespaces("true").status().unwrap().success() {
+        test_kit::cannot_run("this user cannot create network and PID namespaces");
+    }
+
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests");
+    let dir = directory();
+    let output = in_namespaces("bash")
+        .arg(tests.join("compatibility/invocations/harness.sh"))
+        .arg(tests.join(script))
+        .env("QUORATE", program)
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
+
+    let log = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{script} failed with {}:\n{}", program.display(), String::from_utf8_lossy(&log));
+}
+
+fn in_namespaces(program: &str) -> Command {
+    let mut command = test_kit::command("timeout");
+    command.args(["--verbose", "--signal=KILL", "600"]).arg(test_kit::need("unshare"));
+    command.args(["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child", program]);
+    command
+}

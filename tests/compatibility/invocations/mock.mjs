@@ -1,0 +1,25 @@
+// Mocks for harness.sh: `octez-node PORT BAKER` serves an idle chain, and `serve PORT KEY` a Signatory with one key.
+import { createServer } from "node:http";
+
+const [role, port, key] = process.argv.slice(2);
+
+function octezNode(path) {
+  if (path.endsWith("/head/header")) {
+    return { chain_id: "NetXdQprcVkpaWU", level: 1000, timestamp: new Date().toISOString().replace(/\.\d+/, "") };
+  }
+  if (path.endsWith("/is_bootstrapped")) return { bootstrapped: true, sync_state: "synced" };
+  if (path.endsWith(`/${key}/consensus_key`)) return { active: { pkh: key } };
+  if (path.endsWith("/pending_operations")) return { validated: [] };
+  if (path.endsWith("/operations/0")) return [];
+  return null;
+}
+
+function signatory(path) {
+  return path === `/keys/${key}` ? { public_key: "unused" } : null;
+}
+
+createServer((request, response) => {
+  const [path] = request.url.split("?");
+  const body = role === "octez-node" ? octezNode(path) : signatory(path);
+  response.writeHead(body ? 200 : 404).end(JSON.stringify(body));
+}).listen(Number(port), "127.0.0.1");
