@@ -48,15 +48,11 @@ impl Split {
     }
 
     fn whole(&self, world: &World) -> SecretKey {
-        let text = fs::read_to_string(self.dir.join("whole.key")).unwrap();
-        let password = fs::read(world.dir().join("password")).unwrap();
-        if let Ok(encrypted) = text.trim().parse::<EncryptedSecretKey>() {
-            return encrypted.decrypt(&password).unwrap();
-        }
-
-        let file: Value = serde_json::from_str(&text).unwrap();
+        let file: Value = serde_json::from_slice(&fs::read(self.dir.join("whole.key")).unwrap()).unwrap();
         let encrypted: EncryptedSecretKey = file["keys"][0]["locked"].as_str().unwrap().parse().unwrap();
-        encrypted.decrypt(&[b"whole key:".as_slice(), &password].concat()).unwrap()
+        encrypted
+            .decrypt(&[b"whole key:".as_slice(), &fs::read(world.dir().join("password")).unwrap()].concat())
+            .unwrap()
     }
 
     /// Gives a node the share of `holder`, with `key import` or `key seal`.

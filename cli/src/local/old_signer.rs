@@ -108,9 +108,16 @@ pub(crate) async fn scan(
     let exposed = reports.signers.iter().filter_map(open_to_others);
     scan.dangers.extend(exposed.map(|(problem, fix)| format!("{problem}. {fix}")));
 
-    let processes = signer_processes(reports);
+    let mut processes = Program::all();
+    processes.retain(|program| !program.is_baker && program.pid.is_some() && !program.is_one_of(&reports.signers));
+    for process in processes.iter().filter(|process| address_of(process).is_none()) {
+        if let Some((signer, key)) = served_by(process, keys).await {
+            scan.dangers.push(still_serving(&signer, key, Some(process)));
+        }
+    }
+
     let mut candidates = named.to_vec();
-    for signer in processes.iter().map(|(signer, _)| signer.clone()).chain(usual_addresses(own_listener)) {
+    for signer in processes.iter().filter_map(address_of).chain(usual_addresses(own_listener)) {
         if !candidates.contains(&signer) {
             candidates.push(signer);
         }
@@ -120,12 +127,9 @@ pub(crate) async fn scan(
         match signer.probe(keys, reports).await {
             Ok(Probe::Harmless) => {}
             Ok(Probe::HasKey(key)) => {
-                let process = processes.iter().find(|(address, _)| address.is_like(signer));
-                let how = process.map(|(_, program)| format!(" with `{}`", program.stop().text())).unwrap_or_default();
-                scan.dangers.push(format!(
-                    "another signer at {signer} still answers with {key}, and two signers with one key can sign two \
-                     blocks. Stop it permanently{how}, then try again"
-                ));
+                let is_listening =
+                    |process: &&Program| address_of(process).is_some_and(|address| address.is_like(signer));
+                scan.dangers.push(still_serving(signer, key, processes.iter().find(is_listening)));
             }
             Ok(Probe::LacksKeys) => scan.doubts.push(format!(
                 "something listens at {signer}, without the key. If that is a signer whose device is unplugged, stop it"
@@ -140,13 +144,30 @@ pub(crate) async fn scan(
     scan
 }
 
-/// Returns the running signers that the local node doesn't use, with the addresses on their command lines.
-fn signer_processes(reports: &KeyReports) -> Vec<(OldSigner, Program)> {
-    Program::all()
-        .into_iter()
-        .filter(|program| !program.is_baker && program.pid.is_some() && !program.is_one_of(&reports.signers))
-        .filter_map(|program| Some((program.address()?.parse().ok()?, program)))
-        .collect()
+/// Finds one of the keys on any port that a signer's process listens on. Signatory, for example, takes its address from
+/// a configuration file, so its command line doesn't tell us where to look.
+pub(crate) async fn served_by(process: &Program, keys: &[PublicKeyHash]) -> Option<(OldSigner, PublicKeyHash)> {
+    let addresses = Listener::of(process.pid?).map(|listener| listener.address.to_string());
+    for signer in addresses.filter_map(|address| address.parse::<OldSigner>().ok()) {
+        for key in keys {
+            if timeout(PATIENCE, signer.has(*key)).await == Ok(Some(true)) {
+                return Some((signer, *key));
+            }
+        }
+    }
+    None
+}
+
+fn address_of(process: &Program) -> Option<OldSigner> {
+    process.address()?.parse().ok()
+}
+
+fn still_serving(signer: &OldSigner, key: PublicKeyHash, process: Option<&Program>) -> String {
+    let how = process.map(|process| format!(" with `{}`", process.stop().text())).unwrap_or_default();
+    format!(
+        "another signer at {signer} still answers with {key}, and two signers with one key can sign two blocks. \
+         Stop it permanently{how}, then try again"
+    )
 }
 
 /// Returns the addresses on this machine at which signers usually listen.
@@ -170,11 +191,6 @@ fn usual_addresses(own_listener: SocketAddr) -> Vec<OldSigner> {
 }
 
 impl OldSigner {
-    /// Returns whether the signer confirms that it holds `key`.
-    pub(crate) async fn serves(&self, key: PublicKeyHash) -> bool {
-        timeout(PATIENCE, self.has(key)).await == Ok(Some(true))
-    }
-
     /// Returns whether both have the same port or path. A machine has several names.
     fn is_like(&self, other: &Self) -> bool {
         self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()

@@ -83,7 +83,7 @@ fn a_baker_moves_to_shared_keys_and_replaces_a_node() {
     site.until(2, "check", "The whole key of $BAKER is on n1, n2 and n3");
     site.run(1, &delete).ends(1, "quorate: $BAKER is enabled; ...");
     site.run(1, &command("### 6. ")).ends(0, "... to continue: «yes» ...");
-    assert!(site.script(3, "key check 2>&1").unwrap().contains(&site.real("quorate key delete $BAKER")));
+    assert!(site.script(3, "key check").unwrap_err().contains(&site.real("quorate key delete $BAKER")));
     let on_disk = |machine| secrets(&site.path(machine, ""), &fs::read(site.path(machine, "password")).unwrap());
     for machine in 1..=3 {
         assert_eq!(on_disk(machine).len(), 3, "two shares and the old key");

@@ -21,4 +21,6 @@ start_signatory 6741 $key
 expect 1 quorate check http://127.0.0.11:6732/$key
 printed "is serving $key"
 expect 1 quorate -c n1/node.toml check
-printed "is serving $key"
+printed "still answers with $key"
+expect 1 quorate -c n1/node.toml key enable $key --yes
+printed "still answers with $key"

@@ -6,7 +6,7 @@ use crate::support::world::{directory, level_round};
 /// Returns a cluster with an enrolled key, and the files of its split.
 async fn enrolled() -> (World, Split) {
     let world = start(&[]).await;
-    let split = Split::run(&world, "split", &["--number", "1"]).await;
+    let split = Split::run(&world, "split", &[]).await;
     split.import(&world, &[1, 2, 3]).await;
     split.enroll(&world, &[]).await;
     (world, split)
@@ -21,7 +21,7 @@ async fn import_whole(world: &World, node: u64, whole: &SecretKey) -> (bool, Str
 #[tokio::test]
 async fn a_node_without_a_share_knows_that_the_key_is_shared() {
     let mut world = start(&[]).await;
-    let split = Split::run(&world, "split", &["--number", "1"]).await;
+    let split = Split::run(&world, "split", &[]).await;
     let whole = split.whole(&world);
     // Before anything is shared, this is a key like any other.
     assert!(import_whole(&world, 3, &whole).await.0);

@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tezos::{Curve, EncryptedSecretKey, SecretKey};
+use tezos::{Curve, SecretKey};
 
 use super::SETTINGS;
 use crate::support::world::{directory, quorate};
@@ -91,7 +91,7 @@ fn a_wrong_split_writes_nothing_and_replaces_nothing() {
 }
 
 #[test]
-fn a_poor_password_causes_a_warning_and_encrypts_the_key_in_octez_format() {
+fn a_poor_password_causes_a_warning_and_opens_the_key_again() {
     for (contents, warning) in [
         (b"a".as_slice(), "fewer than 12"),
         (b"aaaaaaaaaaaaaaaab", "too few different"),
@@ -108,22 +108,10 @@ fn a_poor_password_causes_a_warning_and_encrypts_the_key_in_octez_format() {
         let notes = computer.said(&format!("{SPLIT} --nodes 1,2,3"));
         assert!(notes.contains(warning), "{notes}");
 
-        let encrypted: EncryptedSecretKey = computer.read("split/whole.key").trim().parse().unwrap();
         let first_line = contents.split(|byte| *byte == b'\n').next().unwrap();
-        encrypted.decrypt(first_line).unwrap();
+        computer.write("password", first_line);
+        computer.run(&format!("{SPLIT} --nodes 1,2,3 --out again --key split/whole.key")).unwrap();
     }
-}
-
-#[test]
-fn splitting_the_bare_secret_of_a_share_causes_a_warning() {
-    let computer = Computer::new();
-    let made: Value = serde_json::from_str(&computer.run(&format!("{SPLIT} --nodes 1,2,3 --json")).unwrap()).unwrap();
-    let share: Value = serde_json::from_str(&computer.read("split/node-1.share")).unwrap();
-    computer.write("secret", share["secret"].as_str().unwrap().as_bytes());
-    computer.write("password", made["shares"][0]["password"].as_str().unwrap().as_bytes());
-
-    let notes = computer.said(&format!("{SPLIT} --nodes 1,2,3 --out again --key secret"));
-    assert!(notes.contains("looks like the password of a share"), "{notes}");
 }
 
 #[test]
@@ -145,6 +133,11 @@ fn a_share_is_imported_as_people_save_it_and_never_as_a_key() {
     computer.refuses(import, "wrong password for this share: it has no typing error");
     computer.write("typed", &[&password(0)[..13], &password(0)[14..]].concat());
     computer.refuses(import, "typing error in part 3 of 4");
+    // Its secret alone looks like a whole key.
+    computer.write("typed", password(0));
+    computer.write("secret", serde_json::from_str::<Value>(&share).unwrap()["secret"].as_str().unwrap().as_bytes());
+    computer.refuses("key import --file secret --password-file typed", "not a whole key");
+    computer.refuses("key split --nodes 1,2,3 --out b --key secret --password-file typed", "not a whole key");
     computer.refuses("key import --file split", "several nodes");
     let by_hand = String::from_utf8_lossy(password(0)).to_lowercase().replace('-', " ").replace('0', "O");
     computer.write("typed", by_hand.as_bytes());
@@ -192,7 +185,7 @@ fn a_whole_key_of_format_1_opens_and_counts_its_splits() {
 }
 
 fn import_beside_a_share(computer: &Computer, hash: &str) {
-    computer.refuses("key import --file split/whole.key", "no online machine");
+    computer.refuses("key import --file split/whole.key", "No online machine");
     let near = computer.said("key import --file split/node-1.share --password-file typed");
     assert!(near.contains("split/whole.key has a whole key") && !near.contains("elete"), "{near}");
     let stored: Value = serde_json::from_str(&computer.read(&format!("data/keys/{hash}.share"))).unwrap();
@@ -208,7 +201,7 @@ fn import_beside_a_share(computer: &Computer, hash: &str) {
 #[test]
 fn a_whole_key_may_come_from_a_pipe() {
     let computer = Computer::new();
-    computer.run(&format!("{SPLIT} --nodes 1,2,3 --number 1")).unwrap();
+    computer.run(&format!("{SPLIT} --nodes 1,2,3")).unwrap();
     let line = format!("cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0", quorate());
     let output = Command::new("sh").args(["-c", &line]).current_dir(computer.0.path()).output().unwrap();
     assert!(output.status.success() && test_kit::contains(&output.stderr, b"add `--number 3`"), "{output:?}");

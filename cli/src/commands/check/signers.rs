@@ -1,13 +1,12 @@
 //! Checks whether another signer on this machine holds one of the cluster's keys.
 
-use node::keys::device::listeners::Listener;
 use status::{Cost, Problem};
 use tezos::PublicKeyHash;
 
 use super::findings::found;
 use super::wallets::old_signers;
 use crate::local::octez::Program;
-use crate::local::old_signer::OldSigner;
+use crate::local::old_signer::served_by;
 
 /// Returns a finding for each signer that holds, or might hold, one of `keys`.
 ///
@@ -17,7 +16,7 @@ pub(super) async fn inspect<'a>(programs: &'a [Program], keys: &[PublicKeyHash])
     let mut findings = Vec::new();
     for (signer, mut problem) in old_signers(programs, keys) {
         if problem.cost != Cost::Stake
-            && let Some(key) = served_key(signer, keys).await
+            && let Some((_, key)) = served_by(signer, keys).await
         {
             let advice = "If a baker uses it too, you can get slashed. Remove the key from it, or stop it permanently";
             problem = found(Cost::Stake, format!("The signer {} is serving {key} on this machine", signer.name()))
@@ -26,17 +25,4 @@ pub(super) async fn inspect<'a>(programs: &'a [Program], keys: &[PublicKeyHash])
         findings.push((signer, problem));
     }
     findings
-}
-
-/// Requests the public keys on each port that the signer's process listens on.
-async fn served_key(signer: &Program, keys: &[PublicKeyHash]) -> Option<PublicKeyHash> {
-    let ports = Listener::of(signer.pid?).map(|listener| listener.address.to_string());
-    for endpoint in ports.filter_map(|address| address.parse::<OldSigner>().ok()) {
-        for key in keys {
-            if endpoint.serves(*key).await {
-                return Some(*key);
-            }
-        }
-    }
-    None
 }

@@ -27,8 +27,7 @@ pub(super) async fn look(
         match wallet.aliases() {
             Some(aliases) => wallets.push((wallet, aliases)),
             None => unread.push(
-                // It may belong to an unrelated user, so it doesn't fail the check.
-                found(Cost::Nothing, format!("The wallet {} cannot be read", wallet.0.display()))
+                found(Cost::Later, format!("The wallet {} cannot be read", wallet.0.display()))
                     .next("It may have your secret key. Run this as root, and check that octez-client can read it."),
             ),
         }

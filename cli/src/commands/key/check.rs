@@ -74,16 +74,8 @@ async fn beside_shares(node: &AdminClient) -> Result<Vec<Problem>, ExitError> {
         return Ok(Vec::new());
     }
     sleep(Duration::from_millis(1_500)).await;
-    let status = node.status().await?;
-    let mut problems = status.problems();
-    problems.retain(|problem| matches!(problem.code, Code::WholeKey | Code::RequestKey | Code::RetiredShare));
-
-    // An unrelated full key is worth a warning, but doesn't weaken the shares, so it must not fail the command.
-    for problem in &mut problems {
-        if problem.code == Code::WholeKey && problem.key.is_some_and(|key| !status.shared_keys.contains(&key)) {
-            problem.cost = Cost::Little;
-        }
-    }
+    let mut problems = node.status().await?.problems();
+    problems.retain(|it| matches!(it.code, Code::WholeKey | Code::RequestKey | Code::RetiredShare));
     Ok(problems)
 }
 

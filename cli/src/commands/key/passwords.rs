@@ -12,6 +12,8 @@ use node::peers::invitation::{Code, CodeError};
 use tezos::{Curve, DecryptError, EncryptedSecretKey, SecretKey};
 use zeroize::Zeroizing;
 
+use super::secret_text::SHARE;
+use super::whole_key::DEFAULT_NAME;
 use crate::local::{output, user};
 
 /// How often to ask for a password.
@@ -39,6 +41,8 @@ pub(super) enum Locked {
     Key,
     Share,
     WholeKey,
+    /// A `whole.key` from version 0.6.0, in Octez's format. Its owner may have chosen a password that looks generated.
+    LegacyWholeKey,
 }
 
 impl Locked {
@@ -130,15 +134,11 @@ fn code(password: &Password) -> Result<Code, CodeError> {
 fn open(encrypted: &EncryptedSecretKey, typed: &Password, locked: Locked) -> Result<Option<SecretKey>, ExitError> {
     let generated = code(typed).map(|code| locked.with(Zeroizing::new(code.to_string()).as_bytes()));
     let opened = match generated.ok().and_then(|password| password.open(encrypted).ok()) {
-        // A share's secret looks like any other key. The password is only a clue, because users can choose a password
-        // of the same form for a full key.
-        Some(secret) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
-            output::note(&format!(
-                "WARNING: this looks like the password of a share. If you copied the secret out of a share file, {} \
-                 is not your key; pass the entire share file to `quorate key import` instead",
-                secret.public_key().hash()
-            ));
-            Ok(secret)
+        // A share's secret looks like any other key, so only its generated password gives it away.
+        Some(_) if locked == Locked::Key && encrypted.curve() == Curve::Bls12_381 => {
+            return Err(ExitError::failed(format!(
+                "{SHARE}. If it really is a full key, name its file {DEFAULT_NAME}"
+            )));
         }
         Some(secret) => Ok(secret),
         None if locked == Locked::WholeKey => locked.with(typed.as_bytes()).open(encrypted),

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 use super::super::{Exit, ExitError};
 use super::passwords::{Locked, Passwords};
 use super::secret_text::{self, Secret};
+use super::whole_key;
 use crate::local::output;
 use crate::local::terminal::SECRET_BYTES_MAX;
 use crate::local::user::open;
@@ -108,7 +109,10 @@ impl SecretInput {
         let secret = secret_text::find(text, name.as_deref());
         match secret.map_err(|error| ExitError::failed(format!("no secret key: {}", line(&error))))? {
             Secret::Plain(secret) => Ok(secret),
-            Secret::Encrypted(encrypted) => self.passwords.decrypt(&encrypted, own, Locked::Key),
+            Secret::Encrypted(encrypted) => {
+                let is_whole_key = self.file.as_ref().is_some_and(|file| file.ends_with(whole_key::DEFAULT_NAME));
+                self.passwords.decrypt(&encrypted, own, if is_whole_key { Locked::LegacyWholeKey } else { Locked::Key })
+            }
         }
     }
 

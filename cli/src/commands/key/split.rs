@@ -1,8 +1,8 @@
 //! `quorate key split`: splits tz4 keys into one share for each node. It needs no node, and no network.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{self, Path, PathBuf};
-use std::{io, slice};
 
 use node::exit::{Exit, ExitError};
 use node::input::{self, WRITTEN_BYTES_MAX};
@@ -144,8 +144,8 @@ impl Split {
         source: Option<WholeKey>,
         input: &SecretInput,
     ) -> Result<Storage, ExitError> {
-        if let ([key], None, None) = (keys, &self.key, &self.whole_key) {
-            return self.store_next_to_shares(key, &chosen_password::read(&input.passwords)?);
+        if self.key.is_none() && self.whole_key.is_none() {
+            return self.store_next_to_shares(keys, &chosen_password::read(&input.passwords)?);
         }
 
         disk::create_dir(&self.out).map_err(ExitError::io)?;
@@ -177,18 +177,15 @@ impl Split {
         Ok(Storage { new_file: None, generated_password: None, number, is_flat: true })
     }
 
-    /// Writes `whole.key` into `--out`. Scripts for version 0.6.0 rely on Octez's format: they can pass the file to
-    /// Octez, or repeatedly split a read-only copy. `--number` is newer, and requires the format with a counter.
-    fn store_next_to_shares(&self, key: &SecretKey, password: &Password) -> Result<Storage, ExitError> {
+    /// Writes `whole.key` into `--out`, where scripts for version 0.6.0 expect it. That version used Octez's format, but
+    /// without a split counter the nodes couldn't tell retired shares from current ones.
+    fn store_next_to_shares(&self, keys: &[SecretKey], password: &Password) -> Result<Storage, ExitError> {
         disk::create_dir(&self.out).map_err(ExitError::io)?;
-        let path = self.out.join("whole.key");
+        let path = self.out.join(whole_key::DEFAULT_NAME);
 
-        let number = self.number.map(|_| self.number_after(0));
-        match number {
-            Some(number) => WholeKey::new(slice::from_ref(key), password.as_bytes(), true, number)?.write(&path)?,
-            None => whole_key::write_in_octez_format(&path, key, password.as_bytes())?,
-        }
-        Ok(Storage { new_file: Some(path), generated_password: None, number, is_flat: true })
+        let number = self.number_after(0);
+        WholeKey::new(keys, password.as_bytes(), true, number)?.write(&path)?;
+        Ok(Storage { new_file: Some(path), generated_password: None, number: Some(number), is_flat: true })
     }
 
     fn number_after(&self, previous: u64) -> u64 {

@@ -12,6 +12,9 @@ use tezos::{EncryptedSecretKey, PublicKey, SecretKey};
 use super::passwords::{Locked, Passwords};
 use crate::local::output;
 
+/// The name of the file if `--whole-key` doesn't give one.
+pub(super) const DEFAULT_NAME: &str = "whole.key";
+
 const FORMAT: u32 = 1;
 /// It has less than 1,000 bytes.
 const BYTES_MAX: usize = 16_384;
@@ -79,19 +82,13 @@ impl WholeKey {
     }
 }
 
-/// Writes a key as one `encrypted:` line, which Octez can import.
-pub(super) fn write_in_octez_format(path: &Path, key: &SecretKey, password: &[u8]) -> Result<(), ExitError> {
-    let encrypted = key.encrypt(password).map_err(ExitError::io)?;
-    disk::write_atomically(path, &[encrypted.to_string().as_bytes(), b"\n"]).map_err(ExitError::io)
-}
-
 /// Warns of a whole key that has come to this machine.
 pub(super) fn warn_if_near(imported: &Path) {
     let imported = std::path::absolute(imported).unwrap_or_default();
     let near = imported.ancestors().take(3).flat_map(fs::read_dir).flatten().flatten();
     let keys = near.filter(|file| file.file_type().is_ok_and(|it| it.is_file())).map(|file| file.path());
     for path in keys.filter(|path| path.extension().is_some_and(|it| it == "key")) {
-        if path.ends_with("whole.key") || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text)) {
+        if path.ends_with(DEFAULT_NAME) || input::file(&path, BYTES_MAX).is_ok_and(|text| WholeKey::is_in(&text)) {
             output::note(&format!(
                 "WARNING: {} has a whole key, and this machine can read it. Move it to your offline computer: it may be \
                  the only copy",
