@@ -180,7 +180,7 @@ in_terminal() { # in_terminal MACHINE COMMAND: answers its question with yes
 	(sleep 1 && echo yes) | on "$1" "script -qefc '$2' /dev/null"
 }
 
-# The rules that install.md gives. `connect` must find the missing ones.
+# Only the peer and RPC rules from install.md, so that `connect` must report the baker's.
 firewalls() {
 	local machine
 	for machine in "${machines[@]}"; do on "$machine" 'sed -i s/IPV6=yes/IPV6=no/ /etc/default/ufw; ufw logging off; ufw --force enable' >/dev/null; done
