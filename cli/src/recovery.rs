@@ -82,9 +82,11 @@ impl OldCluster {
         };
         let mut others = exports.iter();
         if let Some(other) = others.find(|other| other.cluster_id != newest.cluster_id) {
+            let latest = exports.iter().max_by_key(|export| export.at_s).unwrap_or(newest);
             return Err(ExitError::failed(format!(
-                "the backups are of two clusters, {} and {}; recover one after the other",
-                newest.cluster_id, other.cluster_id
+                "the backups are of two clusters, {} and {}. Pass only the files of the cluster that you have lost. \
+                 To list those of the most recent one, run: grep -l {} DIR/*.json",
+                newest.cluster_id, other.cluster_id, latest.cluster_id
             )));
         }
         // A key is never removed. Versions up to 0.4.0 do not find the keys on the disk of a later one.

@@ -10,7 +10,7 @@ use rules::state::{KeyRole, NodeStatus, Policy};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
 
-use crate::{Fault, Finding, Note, OldNode, Reason, Rival, Unsigned};
+use crate::{Fault, Finding, Note, OldNode, Reason, RemovalReport, Rival, Unsigned};
 
 /// The time between two levels on Mainnet.
 pub const LEVEL_S: u64 = 6;
@@ -78,16 +78,6 @@ pub struct Facts {
     /// The host that gets the heartbeats.
     #[serde(skip)]
     pub heartbeats_to: Option<String>,
-}
-
-/// An unauthenticated claim that this node was removed from its cluster.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct RemovalReport {
-    /// The node that makes the claim.
-    pub address: Address,
-    /// Whether it has shown a valid signature above this node's watermarks, which proves that the key has been used
-    /// without this node.
-    pub has_newer_signature: bool,
 }
 
 /// One node, as seen from another.

@@ -20,9 +20,7 @@ pub mod words;
 
 pub use diagnose::bakers::BEHIND_MAX;
 pub use diagnose::{needed_keys, unknown_to, voting_command};
-pub use facts::{
-    Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, RemovalReport, Role, Silence, Stuck,
-};
+pub use facts::{Baker, BakerKey, Facts, KeyFacts, LEVEL_S, NodeFacts, NodeReport, Role, Silence, Stuck};
 pub use headline::{Headline, Outlook};
 pub use labels::{Code, Cost, Reason};
 pub use note::{Drill, Fault, Note, Speed, Unsigned, UnsignedRequest};
@@ -30,4 +28,4 @@ pub use page::page;
 pub use phone::Phone;
 pub use problem::{Problem, numbered};
 pub use report::{KeyToday, Status};
-pub use rivals::{Finding, OldNode, Rival, Verdict};
+pub use rivals::{Finding, OldNode, RemovalReport, Rival, Verdict};

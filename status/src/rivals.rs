@@ -112,6 +112,16 @@ impl fmt::Display for Rival {
     }
 }
 
+/// An unauthenticated claim that this node was removed from its cluster.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct RemovalReport {
+    /// The node that makes the claim.
+    pub address: Address,
+    /// Whether it has shown a valid signature above this node's watermarks, which proves that the key has been used
+    /// without this node.
+    pub has_newer_signature: bool,
+}
+
 /// A node of a lost cluster that may still sign.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct OldNode {

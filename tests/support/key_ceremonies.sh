@@ -36,7 +36,7 @@ done
 KEY=$(quorate --config "$N1" key generate p256 --keystore 2 --label baker --copyable | cut -d ' ' -f 1)
 
 for node in "$N2" "$N3"; do
-  quorate --config "$node" key copy request --keystore 2 > request.json 2> request.txt
+  quorate --config "$node" key copy request --keystore 2 > request.json 2> request.txt || { cat request.txt; exit 1; }
   FINGERPRINT=$(sed -n 's/^fingerprint //p' request.txt)
   quorate --config "$N1" key copy send "$KEY" --keystore 2 --fingerprint "$FINGERPRINT" < request.json > wrapped.json
   quorate --config "$node" key copy receive "$KEY" --keystore 2 < wrapped.json

@@ -9,7 +9,6 @@ mod hazard;
 mod policy;
 mod probes;
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use node::config::Config;
@@ -23,7 +22,7 @@ use tokio::time::timeout;
 pub(crate) use self::hazard::Hazard;
 pub(crate) use self::policy::EntryPoint;
 use self::policy::{Operator, Response};
-use crate::local::old_signer::{self, OldSigner};
+use crate::local::old_signer::{self, LocalNode, OldSigner};
 use crate::local::{AdminClient, activated_key, output, prompt};
 use crate::recovery::OldCluster;
 
@@ -34,8 +33,7 @@ const ADVISORY_CHAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The preflight check of one command. It remembers what the operator has accepted, so it can safely run repeatedly.
 pub(crate) struct Preflight {
     node: AdminClient,
-    /// Where the local node serves the signer API, which must not be mistaken for an old signer.
-    own_listener: SocketAddr,
+    config: Config,
     entry_point: EntryPoint,
     operator: Operator,
     octez_nodes: Vec<OctezNode>,
@@ -49,7 +47,7 @@ impl Preflight {
     pub(crate) fn new(config: &Config, entry_point: EntryPoint, yes: bool) -> Result<Self, ExitError> {
         Ok(Self {
             node: AdminClient::new(&config.admin_socket(), config.times.operator_deadline)?,
-            own_listener: config.signer.listen,
+            config: config.clone(),
             entry_point,
             operator: if prompt::is_attended(yes) { Operator::Present } else { Operator::Absent },
             octez_nodes: config.octez_node.iter().cloned().collect(),
@@ -115,6 +113,15 @@ impl Preflight {
         Ok(())
     }
 
+    /// Checks only for old signers, before a recovery starts a stopped node. Starting the node can restore the
+    /// quorum, and with it the signing. Signatures on the chain mean nothing here, as they may be the cluster's own.
+    pub(crate) async fn check_before_start(&mut self) -> Result<(), ExitError> {
+        let node = LocalNode::stopped(&self.config);
+        let hazards = self.signer_hazards(&node.keys, &node).await;
+        self.resolve(hazards).await?;
+        Ok(())
+    }
+
     /// Checks only the chain, for a guided command that can wait for the old signer to stop. If an operator is there to
     /// stop it, a recent signature is returned rather than refused.
     pub(crate) async fn signature_to_wait_for(&mut self, keys: &[PublicKeyHash]) -> Result<Option<Hazard>, ExitError> {
@@ -135,13 +142,16 @@ impl Preflight {
             return Ok(hazards);
         }
 
-        let reports = self.node.keys().await?;
-        let signers = old_signer::scan(&self.named_signers, keys, &reports, self.own_listener).await;
-        hazards.extend(signers.dangers.into_iter().map(Hazard::OldSigner));
-        hazards.extend(signers.doubts.into_iter().map(Hazard::UnknownListener));
-
+        let node = LocalNode::running(&self.config, &self.node.keys().await?);
+        hazards.extend(self.signer_hazards(keys, &node).await);
         hazards.extend(self.chain_hazards(keys).await);
         Ok(hazards)
+    }
+
+    async fn signer_hazards(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Vec<Hazard> {
+        let scan = old_signer::scan(&self.named_signers, keys, node).await;
+        let doubts = scan.doubts.into_iter().map(Hazard::UnknownListener);
+        scan.dangers.into_iter().map(Hazard::OldSigner).chain(doubts).collect()
     }
 
     async fn cluster_hazards(&self, keys: &[PublicKeyHash]) -> Result<Vec<Hazard>, ExitError> {

@@ -14,7 +14,7 @@ pub(super) mod keys;
 mod next_steps;
 mod old_node;
 mod place;
-mod reconnect;
+mod quorum;
 mod recover;
 pub(super) mod recover_command;
 mod recovery_files;

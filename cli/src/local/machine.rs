@@ -13,6 +13,7 @@ use node::exit::{Exit, ExitError};
 use node::run::harden;
 use raft_store::data_dir::DataDir;
 use raft_store::disk;
+use raft_store::identity::ClusterState;
 use rules::member::Member;
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
@@ -110,6 +111,11 @@ impl Machine {
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// Returns whether the node has recorded that it was removed from its cluster.
+    pub(crate) fn was_removed(&self) -> bool {
+        self.config().is_ok_and(|config| DataDir::cluster_at(&config.data_dir) == Some(ClusterState::Removed))
     }
 
     /// Gives a cluster that knows this address the time to announce itself to a node that was just created.

@@ -1,5 +1,6 @@
 //! Looks for other signers that serve a key, because two signers with the same key can double sign.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -9,9 +10,10 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
 use node::admin::KeyReports;
-use node::config::SignerAddress;
+use node::config::{Config, SignerAddress};
 use node::keys::device::listeners::{Listener, open_to_others};
 use node::keys::device::{WireError, ask_public_key};
+use node::keys::secret_files;
 use node::{http_client, input};
 use reqwest::redirect::Policy;
 use reqwest::{StatusCode, Url};
@@ -85,6 +87,40 @@ pub(crate) struct Scan {
     pub(crate) doubts: Vec<String>,
 }
 
+/// What belongs to the local node, and must not be mistaken for an old signer.
+pub(crate) struct LocalNode {
+    /// Where it serves the signer API.
+    listener: SocketAddr,
+    /// The hardware signers that it uses.
+    signers: Vec<SignerAddress>,
+    /// The keys that its cluster serves, possibly through a load balancer on this machine.
+    pub(crate) keys: Vec<PublicKeyHash>,
+}
+
+impl LocalNode {
+    pub(crate) fn running(config: &Config, reports: &KeyReports) -> Self {
+        let enrolled = reports.keys.iter().filter(|key| key.enrolled.is_some());
+        Self {
+            listener: config.signer.listen,
+            signers: reports.signers.clone(),
+            keys: enrolled.map(|key| key.public_key_hash).collect(),
+        }
+    }
+
+    /// Infers the keys from the configuration and the key files. Opening the database instead would count as a start,
+    /// and so help a restored disk to pass for a current one.
+    pub(crate) fn stopped(config: &Config) -> Self {
+        let mut keys = BTreeSet::from_iter(config.baker);
+        keys.extend(secret_files(&config.keystores).map(|(key, _path)| key));
+        keys.extend(config.devices().flat_map(|device| &device.keys));
+        Self {
+            listener: config.signer.listen,
+            signers: config.devices().map(|device| device.address.clone()).collect(),
+            keys: keys.into_iter().collect(),
+        }
+    }
+}
+
 /// What was found at one address.
 enum Probe {
     /// Nothing, or this cluster.
@@ -95,21 +131,16 @@ enum Probe {
 
 /// Requests the public keys from the `named` signers, the signer processes on this machine, and the usual signer ports.
 /// The signers that the local node itself uses are allowed, as long as nobody else can reach them.
-pub(crate) async fn scan(
-    named: &[OldSigner],
-    keys: &[PublicKeyHash],
-    reports: &KeyReports,
-    own_listener: SocketAddr,
-) -> Scan {
+pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &LocalNode) -> Scan {
     let mut scan = Scan::default();
     if keys.is_empty() {
         return scan;
     }
-    let exposed = reports.signers.iter().filter_map(open_to_others);
+    let exposed = node.signers.iter().filter_map(open_to_others);
     scan.dangers.extend(exposed.map(|(problem, fix)| format!("{problem}. {fix}")));
 
     let mut processes = Program::all();
-    processes.retain(|program| !program.is_baker && program.pid.is_some() && !program.is_one_of(&reports.signers));
+    processes.retain(|program| !program.is_baker && program.pid.is_some() && !program.is_one_of(&node.signers));
     for process in processes.iter().filter(|process| address_of(process).is_none()) {
         if let Some((signer, key)) = served_by(process, keys).await {
             scan.dangers.push(still_serving(&signer, key, Some(process)));
@@ -117,14 +148,14 @@ pub(crate) async fn scan(
     }
 
     let mut candidates = named.to_vec();
-    for signer in processes.iter().filter_map(address_of).chain(usual_addresses(own_listener)) {
+    for signer in processes.iter().filter_map(address_of).chain(usual_addresses(node.listener)) {
         if !candidates.contains(&signer) {
             candidates.push(signer);
         }
     }
 
     for signer in &candidates {
-        match signer.probe(keys, reports).await {
+        match signer.probe(keys, node).await {
             Ok(Probe::Harmless) => {}
             Ok(Probe::HasKey(key)) => {
                 let is_listening =
@@ -197,7 +228,7 @@ impl OldSigner {
     }
 
     /// Finds out whether this signer has one of the keys. The error says why that is unclear.
-    async fn probe(&self, keys: &[PublicKeyHash], now: &KeyReports) -> Result<Probe, String> {
+    async fn probe(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Result<Probe, String> {
         let silent = |_elapsed| "does not answer".to_owned();
         if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
             return Ok(Probe::Harmless);
@@ -206,9 +237,7 @@ impl OldSigner {
             let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
             // This cluster answers with its disabled keys too, and may have the port of the old signer. Another
             // cluster looks the same.
-            if has.ok_or("does not say which keys it has")?
-                && !(now.enrolled(*key).is_some() && self.is_quorate().await)
-            {
+            if has.ok_or("does not say which keys it has")? && !(node.keys.contains(key) && self.is_quorate().await) {
                 return Ok(Probe::HasKey(*key));
             }
         }

@@ -122,6 +122,13 @@ pub struct ErrorBody {
 }
 
 impl KeyReports {
+    /// Returns the keys that the cluster may sign with.
+    #[must_use]
+    pub fn enabled(&self) -> Vec<PublicKeyHash> {
+        let enabled = self.keys.iter().filter(|key| key.enrolled.as_ref().is_some_and(|enrolled| enrolled.enabled));
+        enabled.map(|key| key.public_key_hash).collect()
+    }
+
     /// Returns the policy of a key, if it is enrolled.
     pub fn enrolled(&self, key: PublicKeyHash) -> Option<&KeyPolicyReport> {
         let mut reports = self.keys.iter();

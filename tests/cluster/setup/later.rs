@@ -99,7 +99,8 @@ fn the_last_machine_or_its_backup_continues() {
     let silent = "
         n2 (10.0.0.2) and n3 (10.0.0.3) do not answer, so this machine signs nothing.
         They may still sign, if only the network is down. Look at them first.
-        If they can come back, start them. Nothing is lost, and this machine continues.";
+        If they can come back, start them. Nothing is lost, and this machine continues.
+        Checking whether ... seconds...";
     assert!(site.script(1, SCRIPT).unwrap_err().contains("only a person"));
     site.attested(true);
     site.run(1, "setup").play(silent).ends(1, "quorate: no key was activated. Another signer ...");
@@ -124,7 +125,7 @@ fn the_last_machine_or_its_backup_continues() {
         .play(BAKER)
         .play(SECRET);
     setup
-        .play("If one of the old nodes ... (yes/no): «yes» This machine signs from level * in about * minutes.")
+        .play("Recovering $BAKER: ... If one of the old nodes ... (yes/no): «yes» This machine signs from level * in about * minutes.")
         .play("... 3. Node * of the lost cluster ... forget *")
         .play(INVITE);
     assert!(!site.signs(4, 8_012_372));

@@ -29,7 +29,8 @@ fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
         quorate: this node has no quorum yet, ...";
     site.run(1, "setup --address 10.0.0.31").ends(1, too_early);
 
-    let found = "... (yes/no): «yes» ... Where is n1 now? Address [10.0.0.1]: «10.0.0.31» Found n1. ...";
+    let found = "... (yes/no): «yes» ... Where is n1 now? Address [10.0.0.1]: «10.0.0.31» Found n1.
+        Where is n3 now? Address [10.0.0.3]: «» ...";
     site.run(2, "setup --address 10.0.0.32").ends(0, found);
     assert!(site.signs(32, FIRST_LEVEL));
 

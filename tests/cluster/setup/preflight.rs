@@ -176,5 +176,9 @@ fn a_signer_started_during_the_prompt_stops_the_recovery_of_a_surviving_node_r42
         let _signer = start_old_signer(&site);
         recover.ends(1, "«yes» quorate: no key was activated: another signer at 127.0.0.1:20090 ...");
         assert!(!site.path(1, "data/old-node-1").exists(), "the node has left its cluster");
+
+        // Starting a second node would restore the quorum, and the cluster would sign beside the old signer.
+        site.refuses(2, "recover --yes", "127.0.0.1:20090 still answers with");
+        site.refuses(2, "status", "no node runs");
     });
 }

@@ -13,7 +13,7 @@ use super::signers;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
-use crate::local::old_signer;
+use crate::local::old_signer::{self, LocalNode};
 
 pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &Status) -> Result<(), ExitError> {
     let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());
@@ -27,8 +27,7 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     // Without a leader, the rest would only show what follows from that. Beside a rival, it would keep this cluster going.
     if status.leader.is_some() && !is_cut_off && !status.has_given_way() {
         let reports = node.keys().await?;
-        let enabled = reports.keys.iter().filter(|key| key.enrolled.as_ref().is_some_and(|it| it.enabled));
-        let enabled: Vec<_> = enabled.map(|key| key.public_key_hash).collect();
+        let enabled = reports.enabled();
         if let Some(chain) = config.octez_node.as_ref().filter(|_| !enabled.is_empty()) {
             let compared = async {
                 let (id, _) = chain.head().await?;
@@ -50,7 +49,7 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
         }
         // An open signer of this node is listed already, and ends the search.
         if reports.signers.iter().all(|it| open_to_others(it).is_none()) {
-            let scan = old_signer::scan(&[], &enabled, &reports, config.signer.listen).await;
+            let scan = old_signer::scan(&[], &enabled, &LocalNode::running(&config, &reports)).await;
             findings.notes.extend(scan.doubts.iter().map(|doubt| format!("Note: {doubt}.")));
             let old = old_signer(machine, status, &reports, &enabled, &scan).await;
             findings.add(

@@ -7,8 +7,6 @@ use std::os::unix::net::UnixStream;
 use node::config::{Config, KeystoreConfig, PasswordSource};
 use node::exit::ExitError;
 use node::keys::{Keyring, credential};
-use raft_store::data_dir::DataDir;
-use raft_store::identity::ClusterState;
 use status::{Cost, Problem, Status};
 
 use super::findings::{Findings, found};
@@ -23,7 +21,7 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<S
     findings.add("the configuration is valid, and the disk keeps what is written", invalid);
     let config = machine.config().ok()?;
     let status = machine.status().await;
-    if let Some(problem) = status.is_err().then(|| retired(&config)).flatten() {
+    if let Some(problem) = status.is_err().then(|| retired(machine)).flatten() {
         // Any other advice would keep this node going.
         findings.add("", [problem]);
         return None;
@@ -45,10 +43,10 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine) -> Option<S
 }
 
 /// Says what to do with a machine whose node was removed from its cluster.
-fn retired(config: &Config) -> Option<Problem> {
+fn retired(machine: &Machine) -> Option<Problem> {
     let problem = found(Cost::Now, "This node was removed from its cluster, and can never return");
     let next = "To delete it and its secret keys from this machine, run";
-    (DataDir::cluster_at(&config.data_dir)? == ClusterState::Removed).then(|| problem.run(next, "quorate erase"))
+    machine.was_removed().then(|| problem.run(next, "quorate erase"))
 }
 
 /// Finds out why the node does not answer. Unless it `is_set_up` correctly, that may be why it has ended.

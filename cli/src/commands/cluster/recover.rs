@@ -85,10 +85,7 @@ impl Args {
         for enrollment in old.enrollments(self.first_levels().await?)? {
             output::line(&describe(&enrollment));
         }
-        output::line(&format!(
-            "the newest backup is {} old; keys that were disabled since then are enabled again",
-            duration(system_clock()().as_secs().saturating_sub(old.at_s))
-        ));
+        output::line(&describe_age(old));
         let nodes: Vec<String> = old.voters.iter().map(|(id, node)| format!("node {id} at {}", node.address)).collect();
         let question = format!(
             "If a node of the old cluster ({}) is running, it signs too, and you get slashed. Are all of \
@@ -176,7 +173,10 @@ pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkE
         let inside = std::fs::read_dir(path).map(|dir| dir.flatten().map(|file| file.path()));
         match inside.map(|it| Vec::from_iter(it.filter(|file| file.extension().is_some_and(|it| it == "json")))) {
             Ok(found) if found.is_empty() => {
-                return Err(ExitError::failed(format!("{} has no backup", path.display())));
+                return Err(ExitError::failed(format!(
+                    "{} has no backup; name the directory that contains the .json files",
+                    path.display()
+                )));
             }
             Ok(found) => all.extend(std::collections::BTreeSet::from_iter(found)),
             Err(_file) => all.push(path.clone()),
@@ -201,7 +201,7 @@ pub(in crate::commands) fn read_each(files: &[PathBuf]) -> Result<Vec<WatermarkE
                 ),
                 Err(_) => {
                     let (line, column) = (error.line(), error.column());
-                    format!("not a backup of Quorate: wrong at line {line} column {column}")
+                    format!("not a backup of Quorate: wrong at line {line} column {column}; leave this file out")
                 }
             })
         })?;
@@ -228,8 +228,8 @@ pub(in crate::commands) fn check_new(status: &Status, old: &OldCluster) -> Resul
     let is_lost = |id: &String| old.lost.keys().any(|lost| hex::encode(lost) == *id);
     match &status.cluster_id {
         Some(id) if *id == old.id => Err(ExitError::failed(
-            "this node is still in the cluster of the backup; start its other nodes, or create a new \
-             cluster with new data directories",
+            "this node is still in the cluster of the backup; if that cluster has a quorum, there is nothing to \
+             recover. Otherwise, start its other nodes, or create a new cluster with new data directories",
         )),
         Some(id) if is_lost(id) => Err(ExitError::failed(
             "the backup is of a cluster that has replaced this one, so nothing was changed. Switch off the nodes of \
@@ -248,6 +248,12 @@ fn show_old_nodes(status: &Status) {
     for old_node in &status.old_nodes {
         output::note(&old_node.problem().to_string());
     }
+}
+
+/// Says how old the backups are, and why that matters.
+pub(in crate::commands) fn describe_age(old: &OldCluster) -> String {
+    let age = duration(system_clock()().as_secs().saturating_sub(old.at_s));
+    format!("the newest backup is {age} old; keys that were disabled since then are enabled again")
 }
 
 fn describe(enrollment: &Enrollment) -> String {

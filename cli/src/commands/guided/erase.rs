@@ -138,9 +138,7 @@ async fn running_status(machine: &Machine) -> Result<Option<Status>, ExitError> 
 }
 
 async fn enabled_key(machine: &Machine) -> Result<Option<PublicKeyHash>, ExitError> {
-    let reports = machine.node()?.keys().await?;
-    let enabled = reports.keys.iter().find(|key| key.enrolled.as_ref().is_some_and(|enrolled| enrolled.enabled));
-    Ok(enabled.map(|key| key.public_key_hash))
+    Ok(machine.node()?.keys().await?.enabled().first().copied())
 }
 
 /// Refuses if this node is part of a quorum that has an enabled key.

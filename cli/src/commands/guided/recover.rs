@@ -14,13 +14,22 @@ use super::baker::{self, Baker};
 use super::keys::{self, Add};
 use super::{changes, next_steps, recovery_files, settings};
 use crate::activation::{Clearance, EntryPoint, Preflight};
-use crate::commands::cluster::recover::{read, read_each, restore};
+use crate::commands::cluster::recover::{describe_age, read, read_each, restore};
 use crate::local::machine::{Machine, run};
 use crate::local::output::note;
 use crate::local::prompt;
 use crate::recovery::{FirstLevels, MARGIN, OldCluster};
 
 const UNCHANGED: &str = "the recovery was not started.";
+
+/// What the operator has asked for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Goal {
+    /// Whatever this machine needs next.
+    Setup,
+    /// Only a recovery. This never creates a cluster that lacks the old one's watermarks.
+    Recovery,
+}
 
 /// Recovers from the disk of the last surviving node, once the operator has confirmed that the others are lost.
 pub(super) async fn from_survivor(
@@ -43,6 +52,7 @@ pub(super) async fn from_survivor(
     }
 
     let octez_node = working_octez_node(machine, options).await?;
+    note("\nChecking whether the old nodes or another signer are still running. This takes about 20 seconds...");
     let mut exports = read_each(backups)?;
     // Count this node as a surviving disk already: with an export of a second one, there is nothing to recover.
     exports.push(WatermarkExport { from_disk: true, ..machine.node()?.watermarks().await? });
@@ -91,6 +101,7 @@ pub(super) async fn from_backups(
     preflight.check_other_clusters(&[keys.clone(), baker.hashes()].concat()).await?;
     options.secrets.store(machine, &mut baker, &old.enabled(), options.yes).await?;
 
+    note(&format!("\nRecovering {}:\n{}.", and(old.enabled()), describe_age(old)));
     let confirm = async || confirm_old_nodes_off("the old nodes", options.yes).await;
     let clearance = preflight.clear_with_prompt(&keys, confirm).await?;
     finish(machine, old, octez_node, &clearance, options.yes).await?;

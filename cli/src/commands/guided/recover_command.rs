@@ -6,8 +6,8 @@ use node::exit::ExitError;
 
 use super::keys::Add;
 use super::place::Place;
-use super::recover;
-use super::setup::{Goal, Setup};
+use super::recover::{self, Goal};
+use super::setup::Setup;
 use crate::local::machine::Machine;
 
 #[derive(Debug, clap::Args)]

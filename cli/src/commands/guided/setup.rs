@@ -15,12 +15,14 @@ use super::invite::{self, Invite};
 use super::keys::{self, Add};
 use super::next_steps::{self, no_quorum, show_baker, show_health, show_ready};
 use super::place::{self, Place};
-use super::{alerts, changes, reconnect, recover, recovery_files, settings};
+use super::quorum::{lacks_quorum, rule_out_other_causes};
+use super::recover::{self, Goal};
+use super::{alerts, changes, recovery_files, settings};
+use crate::activation::{EntryPoint, Preflight};
 use crate::commands::cluster::recover::{check_new, read as read_backups};
 use crate::local::machine::{Machine, NEVER_RETURNS, systemctl};
 use crate::local::output::note;
 use crate::local::prompt;
-use status::Status;
 use status::words::and;
 
 #[derive(Debug, clap::Args)]
@@ -42,15 +44,6 @@ pub(in crate::commands) struct Setup {
 
 /// The answers about the baker.
 type Answers = (OctezNode, Baker);
-
-/// What the operator has asked for.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Goal {
-    /// Whatever this machine needs next.
-    Setup,
-    /// Only a recovery. This never creates a cluster that lacks the old one's watermarks.
-    Recovery,
-}
 
 impl Setup {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
@@ -78,7 +71,7 @@ impl Setup {
         }
         let lacked_quorum = lacks_quorum(&status);
         if lacked_quorum {
-            status = self.rule_out_other_causes(machine, goal, has_moved).await?;
+            status = rule_out_other_causes(machine, goal, has_moved, self.add.yes).await?;
         }
 
         let has_new_addresses = has_moved || lacked_quorum && status.address_changed;
@@ -128,37 +121,6 @@ impl Setup {
     /// Returns whether there are backups to recover from, either given now or left by an unfinished recovery.
     pub(super) fn has_watermarks(&self, machine: &Machine) -> bool {
         !self.backup.is_empty() || !recovery_files::pending(machine).is_empty()
-    }
-
-    /// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if the quorum is
-    /// back, or if a recovery is the only option left.
-    async fn rule_out_other_causes(&self, machine: &Machine, goal: Goal, has_moved: bool) -> Result<Status, ExitError> {
-        let status = machine.node()?.status().await?;
-        if status.removal.is_some() && goal == Goal::Setup {
-            return Err(no_quorum(&status));
-        }
-
-        // As long as this node is at its original address, peers that have moved find it by themselves.
-        if !status.address_changed && !has_moved {
-            return Ok(status);
-        }
-        if !prompt::is_attended(self.add.yes) {
-            return Err(no_quorum(&status));
-        }
-
-        let has_new_address = reconnect::ask_for_addresses(machine, &status).await?;
-        let status = machine.status().await?;
-
-        // Someone who is in the middle of renumbering the nodes hasn't lost them.
-        let is_renumbering = has_new_address || has_moved && goal == Goal::Setup;
-        if lacks_quorum(&status) && is_renumbering {
-            return Err(ExitError::failed(
-                "this node has no quorum yet, so it is not signing.\n\
-                 Run `quorate setup` on each of the other nodes, which cannot start at a new address without it.\n\
-                 Then update your baker's load balancer with `quorate connect`, and run `quorate check` here.",
-            ));
-        }
-        Ok(status)
     }
 
     /// Asks the first questions, and writes `node.toml`.
@@ -244,7 +206,7 @@ impl Setup {
     /// a machine that has been in one.
     async fn start(&self, machine: &Machine, goal: Goal, was_used: bool) -> Result<(), ExitError> {
         if was_used {
-            let Some(why_not) = self.start_old(machine).await? else {
+            let Some(why_not) = self.start_old(machine, goal).await? else {
                 return Ok(());
             };
             note(&why_not);
@@ -263,7 +225,7 @@ impl Setup {
     }
 
     /// Starts the node that this machine has had. Returns why it cannot be used, if so.
-    async fn start_old(&self, machine: &Machine) -> Result<Option<String>, ExitError> {
+    async fn start_old(&self, machine: &Machine, goal: Goal) -> Result<Option<String>, ExitError> {
         let why_not = |text: &str| Ok(Some(text.to_owned()));
         if !machine.has_node() {
             return why_not("This machine was set up for a cluster, but its data is missing.");
@@ -275,6 +237,10 @@ impl Setup {
             if machine.is_service() && systemctl("is-enabled quorate").is_err() {
                 let question = "This node is switched off. If its cluster was recovered on other machines,\nboth sign, and you get slashed. Start it?";
                 prompt::require(question, self.add.yes, "the node stays off.").await?;
+            }
+            if goal == Goal::Recovery {
+                Preflight::new(&machine.config()?, EntryPoint::Guided, self.add.yes)?.check_before_start().await?;
+                note("This node is stopped. Starting it to see whether it can reach a quorum...");
             }
         }
         let start = async || {
@@ -398,9 +364,4 @@ impl Setup {
         }
         show_baker(machine, "Now", "").and(sent)
     }
-}
-
-/// Returns whether this node belongs to a cluster of several nodes, and can't reach enough of them.
-fn lacks_quorum(status: &Status) -> bool {
-    status.may_fail.is_none() && status.nodes.len() > 1
 }

@@ -97,7 +97,10 @@ impl Silence {
             return None;
         };
         *levels.get_mut(&self.chain?).filter(|level| **level < head)? = head;
-        Some(format!("{key} gets the first level {head}, because the chain has passed the one in the file"))
+        Some(format!(
+            "{key} gets the first level {head}, because the chain has passed the one in the file. Another signer may \
+             already have signed that level, so if one was running in the last minute, put a higher level in the file"
+        ))
     }
 
     /// Keeps the first level that a key has, as far as it is one of the silent levels or before them. Returns

@@ -1,4 +1,4 @@
-//! Helps nodes find each other again after all of their addresses have changed.
+//! Rules out the causes of a missing quorum that have a safer remedy than a recovery: a removal, and new addresses.
 //!
 //! A node that moves tells its peers where it is, so a cluster heals itself as long as one address stays the same. When
 //! they all change, for example with a new router, only the operator knows where the nodes are.
@@ -11,6 +11,8 @@ use node::peers::tls_transport::key_at;
 use rules::names::Address;
 use status::{NodeReport, Status};
 
+use super::next_steps::no_quorum;
+use super::recover::Goal;
 use crate::local::machine::Machine;
 use crate::local::output::note;
 use crate::local::prompt;
@@ -18,8 +20,53 @@ use crate::local::prompt;
 /// How long two running nodes may take to trust each other, including the attempts at their outdated addresses.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Asks where each unreachable peer is now, until there is a quorum. Returns whether the operator gave a new address.
-pub(super) async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool, ExitError> {
+/// Returns whether this node belongs to a cluster of several nodes, and can't reach enough of them.
+pub(super) fn lacks_quorum(status: &Status) -> bool {
+    status.may_fail.is_none() && status.nodes.len() > 1
+}
+
+/// Handles the causes of a missing quorum that don't call for a recovery. Returns the new status if the quorum is
+/// back, or if a recovery is the only option left.
+pub(super) async fn rule_out_other_causes(
+    machine: &Machine,
+    goal: Goal,
+    has_moved: bool,
+    yes: bool,
+) -> Result<Status, ExitError> {
+    let status = machine.node()?.status().await?;
+    if status.removal.is_some() && goal == Goal::Setup {
+        return Err(no_quorum(&status));
+    }
+
+    // As long as this node is at its original address, peers that have moved find it by themselves.
+    if !status.address_changed && !has_moved {
+        return Ok(status);
+    }
+    if !prompt::is_attended(yes) {
+        return Err(no_quorum(&status));
+    }
+
+    let answers = ask_for_addresses(machine, &status).await;
+    if machine.was_removed() {
+        return Err(ExitError::failed("this node was removed from its cluster. To delete it, run: quorate erase"));
+    }
+    let has_new_address = answers?;
+    let status = machine.status().await?;
+
+    // Someone who is in the middle of renumbering the nodes hasn't lost them.
+    let is_renumbering = has_new_address || has_moved && goal == Goal::Setup;
+    if lacks_quorum(&status) && is_renumbering {
+        return Err(ExitError::failed(
+            "this node has no quorum yet, so it is not signing.\n\
+             Run `quorate setup` on each of the other nodes, which cannot start at a new address without it.\n\
+             Then update your baker's load balancer with `quorate connect`, and run `quorate check` here.",
+        ));
+    }
+    Ok(status)
+}
+
+/// Asks where each unreachable peer is now. Returns whether the operator gave a new address.
+async fn ask_for_addresses(machine: &Machine, status: &Status) -> Result<bool, ExitError> {
     note(
         "\nThis node has changed its address and cannot reach a quorum. If the other nodes have moved too,\n\
          enter their new addresses (`hostname -I` shows them there). Press Enter to keep an address.",
@@ -27,7 +74,13 @@ pub(super) async fn ask_for_addresses(machine: &Machine, status: &Status) -> Res
 
     let node = machine.node()?;
     let mut has_new_address = false;
-    for peer in status.nodes.iter().filter(|peer| !peer.answers()) {
+    for peer in &status.nodes {
+        // A peer that we have just found may know where the remaining ones are.
+        let is_connected = |now: &Status| now.nodes.iter().any(|node| node.id == peer.id && node.answers());
+        if is_connected(&machine.status().await?) {
+            continue;
+        }
+
         let question = format!("Where is {} now? Address", peer.name);
         let current = peer.address.short().to_owned();
         let probe = async |typed: &str| probe(typed, peer, status).await;
@@ -43,11 +96,7 @@ pub(super) async fn ask_for_addresses(machine: &Machine, status: &Status) -> Res
 
         if is_running {
             prompt::remark(&format!("Found {}.", peer.name));
-            let is_connected = |now: &Status| now.nodes.iter().any(|node| node.id == peer.id && node.answers());
             machine.status_when(RECONNECT_TIMEOUT, is_connected).await?;
-        }
-        if machine.status().await?.may_fail.is_some() {
-            break;
         }
     }
     Ok(has_new_address)
