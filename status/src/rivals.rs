@@ -78,9 +78,11 @@ impl Rival {
     pub(crate) fn words(&self) -> (String, &'static str) {
         let (at, key) = (self.address.short(), self.key);
         match self.verdict {
-            Verdict::Stranded => {
-                (format!("the node at {at} has {key}, but its cluster has no majority"), "Run `quorate check` there")
-            }
+            Verdict::Stranded => (
+                format!("the node at {at} has {key}, but its cluster has no majority"),
+                "Run `quorate check` there. If you are recovering that cluster here, that node must not run, so \
+                 switch it off and finish the recovery",
+            ),
             Verdict::Elsewhere => (
                 format!("the cluster of the node at {at} signs with {key}, so your baker must use that one"),
                 "If it needs this machine, run `quorate invite` there",

@@ -5,7 +5,7 @@ use std::{io, thread};
 use super::command::{self, Said};
 use super::machine::{Machine, named_in};
 use super::person::Person;
-use super::view::{list, text};
+use super::view::{enrolled, list, text};
 
 /// How often the operator asks for advice at the end.
 const ROUNDS: usize = 12;
@@ -172,8 +172,12 @@ impl Person<'_> {
             for (_, number) in options.extract_if(.., |(advice, _)| *advice == Advice::Start) {
                 lab.machine(number).map(Machine::start).transpose()?;
             }
-            // This advice is only for the case that no cluster is left.
-            let works = lab.judge.lock().views.values().any(|view| view.has_majority);
+            // This advice is only for the case that no cluster is left. The empty one from a refused recovery doesn't count.
+            let views = lab.judge.lock().views.clone();
+            let with_quorum = views.values().filter(|view| view.has_majority);
+            let works = with_quorum
+                .filter_map(|view| lab.machine(view.node.machine))
+                .any(|machine| enrolled(machine).is_some());
             options.retain(|(advice, _)| *advice != Advice::SetupBackup || !works);
             let count = |option: &(Advice, u8)| tried.iter().filter(|it| *it == option).count();
             let options = options.into_iter().filter(|option| count(option) < 2);
