@@ -33,7 +33,7 @@ impl Hazard {
         match (self, earlier) {
             // An attacker who keeps changing addresses must not be able to keep the operator answering questions.
             (Self::CompetingCluster(rival), Self::CompetingCluster(known)) => {
-                rival.key == known.key && rival.verdict <= known.verdict
+                rival.key == known.key && rival.verdict == known.verdict
             }
             (Self::ReportedRemoved(_), Self::ReportedRemoved(_))
             | (Self::RecentSignature { .. }, Self::RecentSignature { .. })

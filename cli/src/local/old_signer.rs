@@ -110,9 +110,14 @@ impl LocalNode {
     /// Infers the keys from the configuration and the key files. Opening the database instead would count as a start,
     /// and so help a restored disk to pass for a current one.
     pub(crate) fn stopped(config: &Config) -> Self {
-        let mut keys = BTreeSet::from_iter(config.baker);
+        let mut keys = BTreeSet::new();
         keys.extend(secret_files(&config.keystores).map(|(key, _path)| key));
         keys.extend(config.devices().flat_map(|device| &device.keys));
+
+        // Keys in an HSM leave no file. Otherwise, the baker's own key may be a manager key that belongs in another signer.
+        if keys.is_empty() {
+            keys.extend(config.baker);
+        }
         Self {
             listener: config.signer.listen,
             signers: config.devices().map(|device| device.address.clone()).collect(),
@@ -142,8 +147,13 @@ pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &Loc
     let mut processes = Program::all();
     processes.retain(|program| !program.is_baker && program.pid.is_some() && !program.is_one_of(&node.signers));
     for process in processes.iter().filter(|process| address_of(process).is_none()) {
-        if let Some((signer, key)) = served_by(process, keys).await {
-            scan.dangers.push(still_serving(&signer, key, Some(process)));
+        match served_by(process, keys).await {
+            Some((signer, key)) => scan.dangers.push(still_serving(&signer, key, Some(process))),
+            // It may only be hiding the key behind TLS or authentication.
+            None => scan.doubts.push(format!(
+                "the signer {} is running, but did not report the key; if that is your old signer, stop it",
+                process.name()
+            )),
         }
     }
 

@@ -30,7 +30,7 @@ pub(in crate::commands) struct Passwords {
     ask_password: bool,
     #[arg(skip)]
     file: RefCell<Option<File>>,
-    /// Those of the file, and the one that was typed. The next share has the same.
+    /// The passwords from the file or the terminal, kept because the next share may use the same one.
     #[arg(skip)]
     known: RefCell<Vec<Password>>,
 }
@@ -71,6 +71,9 @@ impl Passwords {
 
     /// Adds passwords to try before prompting for one.
     pub(super) fn add_candidates<'a>(&self, candidates: impl Iterator<Item = &'a str>) {
+        if self.password_file.is_some() {
+            return;
+        }
         self.known.borrow_mut().extend(candidates.map(|candidate| Password::new(candidate.as_bytes())));
     }
 

@@ -42,6 +42,7 @@ async fn call_all(cluster: &Cluster) {
     let mut tick = interval(inner.times.hello_interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut tasks, mut seen) = (JoinSet::new(), BTreeMap::new());
+    let mut has_logged_removal = false;
     let mut calls = BTreeMap::<Address, AbortHandle>::new();
     loop {
         tick.tick().await;
@@ -55,6 +56,12 @@ async fn call_all(cluster: &Cluster) {
         }
         before.values().for_each(AbortHandle::abort);
         cluster.log_rivals(&mut seen);
+
+        // Only once, because anyone can send such a report.
+        if !has_logged_removal && let Some(report) = cluster.removal_report() {
+            tracing::error!(reporter = %report.address, "this node has reportedly been removed; run `quorate check`");
+            has_logged_removal = true;
+        }
     }
 }
 
