@@ -2,8 +2,7 @@
 # Compiles RocksDB from the sources that Cargo.lock pins, and prints the directory of the archive. This takes 2 minutes on 2 cores.
 # Without it, cargo compiles RocksDB as 343 separate files, each with the same headers, which takes 20 minutes.
 #
-#   deploy/rocksdb.sh            compiles the archive if it is missing
-#   deploy/rocksdb.sh --path     only prints the directory
+# The archive is cached and shared by all checkouts. raft-store/build.rs runs this script, so you rarely need to.
 #
 # With ROCKSDB_UNOPTIMIZED, it takes 1 minute if clang is installed. That is enough for a first try.
 set -eu
@@ -23,7 +22,7 @@ version=$(awk '/^name = "librocksdb-sys"/ { getline; gsub(/version = |"/, ""); p
 built_by=$({ $compiler --version; cat deploy/rocksdb.sh; } | cksum | cut -d ' ' -f 1)
 out=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate}/rocksdb-$version-O$level-$built_by
 
-if [ "${1:-}" != --path ] && [ ! -e "$out/librocksdb.a" ]; then
+if [ ! -e "$out/librocksdb.a" ]; then
 	manifest=$(cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
 		grep -o '"manifest_path":"[^"]*/librocksdb-sys-[^"]*"' | cut -d '"' -f 4)
 	mkdir -p "${out%/*}"

@@ -7,6 +7,7 @@ pub mod database;
 pub mod disk;
 pub mod hello;
 pub mod identity;
+#[cfg(feature = "memory")]
 pub mod memory;
 pub mod replica;
 pub mod rocks;

@@ -25,10 +25,11 @@ compile() (
 	rm -rf "$build/source"
 	mkdir "$build/source"
 	git archive "$1" | tar -x -C "$build/source"
-	cd "$build/source"
 	# Cargo identifies our crates by version number and modification time, so it could mistake another commit's output for this one's.
-	cargo clean --target-dir ../target --workspace
-	cargo build --target-dir ../target --config ../profile.toml --workspace --examples --bin quorate
+	cargo clean --manifest-path "$build/source/Cargo.toml" --target-dir "$build/target" --workspace
+	# Stay in our own directory. In the commit's, Cargo would add its rustflags to ours and recompile every dependency.
+	cargo build --manifest-path "$build/source/Cargo.toml" --target-dir "$build/target" --config "$build/profile.toml" \
+		--workspace --examples --bin quorate
 )
 
 for commit; do

@@ -11,7 +11,7 @@ use crate::rollback_guard::RollbackGuard;
 use rules::member::DiskHealth;
 
 /// The files of a data directory, while a process uses them: a [`Directory`](super::directory) or a
-/// [`MemoryDisk`](crate::memory::MemoryDisk). No other process can use them until this is dropped.
+/// `MemoryDisk`. No other process can use them until this is dropped.
 pub(crate) trait Files: Debug + Send + Sync {
     /// Returns the path of the directory, for messages.
     fn path(&self) -> &Path;
