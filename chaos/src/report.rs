@@ -199,14 +199,14 @@ mod tests {
 
     #[test]
     fn the_first_line_says_what_was_shown() {
-        let (why, both) = (String::new, "Quorate did not double sign, but another");
+        let both = "Quorate did not double sign, but another";
         for (outcome, invariant, headline) in [
             (ScenarioOutcome::Broken, "I1", "Quorate double signed."),
             (ScenarioOutcome::Broken, "I7", "Quorate double signed."),
             (ScenarioOutcome::Broken, "I5", both),
             (ScenarioOutcome::Held, "", "All invariants held, but not all tests ran."),
-            (ScenarioOutcome::Failed(why()), "", "Nothing was tested"),
-            (ScenarioOutcome::Skipped(why()), "", "Nothing was tested"),
+            (ScenarioOutcome::Failed(String::new()), "", "Nothing was tested"),
+            (ScenarioOutcome::Skipped(String::new()), "", "Nothing was tested"),
         ] {
             let report = report(outcome, invariant);
             assert!(report.contains(&format!("\n**{headline}")), "{report}");

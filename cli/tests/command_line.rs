@@ -257,7 +257,8 @@ fn a_pasted_key_may_have_several_lines() {
     let dir = TestDir::new();
     assert_eq!(dir.code(&["init"]), Some(0));
     let secret = SecretKey::generate(Curve::Ed25519).unwrap();
-    let (key, text) = (secret.public_key(), secret.reveal().to_string());
+    let key = secret.public_key();
+    let text = secret.reveal().to_string();
     let encrypted = secret.encrypt(b"typed").unwrap();
     for typed in [
         format!("\n\"name\": \"a\",\n\"value\": \"{text}\"\n"),

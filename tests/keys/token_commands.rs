@@ -229,7 +229,8 @@ async fn a_sealed_file_of_format_2_opens_r34() {
     let no_aes = FaultAction::Return("CKR_FUNCTION_FAILED".into());
     node.shim().add("no-aes", &FaultRule::new("C_GenerateKey", no_aes));
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
-    let (key, text) = (secret.public_key(), secret.reveal());
+    let key = secret.public_key();
+    let text = secret.reveal();
     assert_eq!(node.run(&["key", "seal"], &text).await.exit, 0);
     let script = r#"
         pkcs11-tool --module "$1" --read-object --type pubkey --label quorate-seal --output-file rsa.der >&2

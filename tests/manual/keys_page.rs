@@ -78,7 +78,8 @@ async fn key_files_are_locked_to_the_tpm_r32() {
         return;
     };
     machine.store(Curve::Bls12_381, "quorate key import");
-    let (create, give) = (step("### 1. Create the password"), step("### 2. Re-encrypt"));
+    let create = step("### 1. Create the password");
+    let give = step("### 2. Re-encrypt");
     // Without a TPM, nothing changes.
     machine.refuses(&format!("(unset SYSTEMD_TPM2_DEVICE\n{create}{give})"), "/dev/tpmrm0");
     machine.paste("systemctl is-active quorate");

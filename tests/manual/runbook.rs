@@ -25,7 +25,8 @@ fn symptoms() -> impl Iterator<Item = (&'static str, &'static str)> {
     let sections = PAGE.split("\n### ").skip(1).filter(|section| !section.starts_with("Exit code "));
     sections.map(|section| {
         let mut lines = section.lines().skip(1).filter(|line| !line.is_empty());
-        let (codes, alerts) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+        let codes = lines.next().unwrap_or_default();
+        let alerts = lines.next().unwrap_or_default();
         assert!(codes.starts_with("- Problem code") && alerts.starts_with("- Alert"), "no code or alert: {section}");
         assert!(lines.next().is_some_and(|line| !line.starts_with('#')), "no explanation: {section}");
         (codes, alerts)

@@ -12,6 +12,15 @@ fn replace(site: &Site, old: u8, new: u8, inviter: u8) {
     site.script(new, &join.replace("quorate ", "")).unwrap();
 }
 
+/// Returns a cluster in which n4 replaced n1 while n1 was down.
+fn site_with_n1_replaced() -> Site {
+    let site = Site::of_three();
+    site.kill(1);
+    site.until(2, "cluster status", "does not answer");
+    replace(&site, 1, 4, 2);
+    site
+}
+
 #[test]
 fn setup_asks_for_the_other_nodes_after_all_addresses_change() {
     let site = Site::of_three();
@@ -59,10 +68,7 @@ fn a_moved_node_keeps_its_new_address_everywhere_while_it_is_off() {
 
 #[test]
 fn a_replaced_node_stops_when_a_peer_that_has_moved_confirms_its_removal() {
-    let site = Site::of_three();
-    site.kill(1);
-    site.until(2, "cluster status", "does not answer");
-    replace(&site, 1, 4, 2);
+    let site = site_with_n1_replaced();
     site.script(2, "setup --address 10.0.0.22 --yes").unwrap();
     site.kill(3);
 
@@ -73,10 +79,7 @@ fn a_replaced_node_stops_when_a_peer_that_has_moved_confirms_its_removal() {
 
 #[test]
 fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node() {
-    let site = Site::of_three();
-    site.kill(1);
-    site.until(2, "cluster status", "does not answer");
-    replace(&site, 1, 4, 2);
+    let site = site_with_n1_replaced();
     replace(&site, 2, 5, 3);
     site.kill(2);
     site.kill(3);
