@@ -1,6 +1,6 @@
 //! A node that knows an octez-node refuses levels that the chain has not reached.
 
-use cli::dev::deadline::wait_for;
+use test_kit::wait_for;
 use tezos::Curve;
 
 use crate::cluster::power::reports;
@@ -10,7 +10,7 @@ use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round};
 
 #[tokio::test]
 async fn a_level_far_above_the_head_is_refused() {
-    let url = octez_node(header("now"), "synced").await;
+    let url = octez_node(header("now"), "synced");
     let settings = format!("octez_node = \"{CHAIN}={url}\"");
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
     for id in 1..=3 {
@@ -26,7 +26,7 @@ async fn a_level_far_above_the_head_is_refused() {
 /// The head never allows or refuses anything if it may be old.
 #[tokio::test]
 async fn a_node_signs_as_before_if_its_octez_node_is_behind() {
-    let url = octez_node(header("now"), "unsynced").await;
+    let url = octez_node(header("now"), "unsynced");
     let settings = format!("octez_node = \"{CHAIN}={url}\"");
     let world = World::with(&[Curve::Ed25519], "deterministic", settings.leak()).await;
     let key = world.key(Curve::Ed25519);

@@ -5,11 +5,11 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
 use client::{Client, Options};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 use rustix::process::Signal;
+use test_kit::wait_for;
 
 use crate::support::new_node::configure;
 use crate::support::raw;

@@ -4,8 +4,8 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
 
-use cli::dev::deadline::wait_for;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 use tokio::net::{TcpSocket, TcpStream};
 

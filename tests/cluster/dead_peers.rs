@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
+use test_kit::wait_for;
 use tezos::Curve;
 
 use crate::support::world::{PATIENCE, World};

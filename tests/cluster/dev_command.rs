@@ -6,9 +6,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use test_kit::wait_for;
 
 use crate::support::stopped_node::softhsm;
 use crate::support::world::{PATIENCE, directory, quorate};

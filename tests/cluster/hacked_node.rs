@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cli::dev::deadline::wait_for;
 use futures_util::future::BoxFuture;
 use node::peers::peer_table::NumberedHello;
 use node::peers::pins::PinSet;
@@ -18,6 +17,7 @@ use raft_store::identity::ClusterState;
 use rules::member::Fingerprint;
 use serde_json::{Value, json};
 use test_kit::hostile::{MARK, TEXT, is_raw};
+use test_kit::wait_for;
 use tezos::{Curve, PublicKeyHash};
 use tokio::net::TcpListener;
 

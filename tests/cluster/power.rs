@@ -7,9 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use cli::dev::process::NodeProcess;
+use test_kit::wait_for;
 use tezos::Curve;
 
 use crate::cluster::replace_nodes::bake;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use cli::dev::deadline::wait_for;
 use node::admin::WatermarkExport;
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 
 use crate::support::new_node::NewNode;

@@ -4,7 +4,6 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
 use cli::local::AdminClient;
 use client::{Client, Options};
@@ -15,6 +14,7 @@ use rules::command::OperatorCommand;
 use rules::state::NodeStatus;
 use status::NodeReport;
 use status::Status;
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

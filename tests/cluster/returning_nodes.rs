@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cli::dev::config::Plan;
-use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use node::cluster::card_at;
 use node::peers::tls_transport::call_as_nobody;
@@ -13,6 +12,7 @@ use node::peers::transport::RequestKind;
 use raft_store::codec;
 use rules::member::Fingerprint;
 use status::Status;
+use test_kit::wait_for;
 use tezos::Curve;
 use tokio::time::sleep;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use node::admin::WatermarkReport;
 use node::config::Config;
 use serde_json::Value;
+use test_kit::wait_for;
 use tezos::{Kind, Level, LevelRound, Round};
 
 use crate::cluster::replace_nodes::new_node;

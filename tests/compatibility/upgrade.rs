@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cli::dev::config::Plan;
-use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
+use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
 use super::builds::{release_build, rolling_upgrade_builds};

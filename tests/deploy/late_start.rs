@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use cli::dev::deadline::wait_for;
 use raft_store::data_dir::DataDir;
 use raft_store::identity::ClusterState;
+use test_kit::wait_for;
 
 use crate::support::machine::Machine;
 use crate::support::world::PATIENCE;
@@ -37,7 +37,7 @@ impl Machine {
             }
         });
         if let Err(error) = shown.await {
-            panic!("{error}\n{}", self.run("journalctl -u quorate"));
+            panic!("{error:?}\n{}", self.run("journalctl -u quorate"));
         }
     }
 

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::deadline::Deadline;
 use cli::dev::ports::Ports;
 use client::{Client, Options};
 use futures_util::future::join_all;
 use reqwest::StatusCode;
 use rustix::process::Signal;
-use test_kit::command;
+use test_kit::{command, wait_for};
 use tezos::Curve;
 use tokio::io::{AsyncBufReadExt as _, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};

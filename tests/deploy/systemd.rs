@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
 use rustix::process::Signal;
 use tempfile::TempDir;
+use test_kit::wait_for;
 
 use crate::support::new_node::configure;
 use crate::support::world::{PATIENCE, directory, quorate};

@@ -10,9 +10,10 @@ use cli::dev::message::consensus;
 use futures_util::future::join_all;
 use rustix::process::Signal;
 use test_kit::device::{JUMP_MAX, Model, Trouble};
+use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
-use self::bakery::{Bakery, NO_ELECTION, PATIENT, until};
+use self::bakery::{Bakery, NO_ELECTION, PATIENT};
 use crate::support::raw;
 use crate::support::world::{CHAIN, CURVES, Outcome, PATIENCE, attestation};
 
@@ -106,7 +107,9 @@ async fn no_level_is_lost_while_one_slow_device_fails() {
         bakery.shows(&format!("It says: the signer at {}", bakery.device(broken).address)).await;
         bakery.shows("0 of 3 nodes may fail").await;
         bakery.set_all(None);
-        until("its check", async || bakery.world.cluster.key_reports(broken).await.unwrap()[0].loaded).await;
+        wait_for("its check", PATIENCE, async || bakery.world.cluster.key_reports(broken).await.unwrap()[0].loaded)
+            .await
+            .unwrap();
     }
 }
 
@@ -134,7 +137,7 @@ async fn the_spare_signs_what_a_dead_leader_never_released() {
         let message = attestation(&key, bakery.world.next_level_round(), 0);
         let end = async {
             let leader = || (1..=2).find(|id| bakery.device(*id).state().signed.contains(&message));
-            until("a device to sign", async || leader().is_some()).await;
+            wait_for("a device to sign", PATIENCE, async || leader().is_some()).await.unwrap();
             leader().inspect(|leader| bakery.world.node(*leader).signal(signal).unwrap()).unwrap()
         };
         let (outcome, leader) = tokio::join!(bakery.world.insist(&[3], &key, &message), end);
@@ -191,7 +194,7 @@ async fn turns_use_each_device_and_find_a_broken_one() {
         for _ in 0..4 {
             bakery.attest().await;
         }
-        until("the next turn", async || term(&bakery).await > before).await;
+        wait_for("the next turn", PATIENCE, async || term(&bakery).await > before).await.unwrap();
     }
     assert!(bakery.devices.iter().all(|device| !device.state().signed.is_empty()));
     bakery.has_no_complaints();

@@ -2,9 +2,9 @@
 //! request, and the baker repeats it. Then the baker gets a signature, and only one signature of
 //! the message is released.
 
-use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
 use shim_faults::{FaultAction, FaultRule};
+use test_kit::wait_for;
 use tezos::{Kind, LevelRound, PublicKey};
 
 use crate::support::raw;
@@ -164,18 +164,18 @@ async fn die_at(
     }
     let sent = raw::send(world.port(leader), &post(key, message)).await;
     if has_token && act.is_some() {
-        until("the token to be asked", || faults.used("point") == 1).await;
+        wait_for("the token to be asked", PATIENCE, async || faults.used("point") == 1).await.unwrap();
     }
-    let signed = || faults.calls("C_Sign") > before;
+    let signed = async || faults.calls("C_Sign") > before;
     match point {
         Point::AfterTheToken if has_token => {
             signal(world, &[leader], Signal::STOP);
-            until("the token to have signed", signed).await;
+            wait_for("the token to have signed", PATIENCE, signed).await.unwrap();
         }
         Point::BeforeRecord if has_token => {
             let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
             signal(world, &others, Signal::STOP);
-            until("the token to have signed", signed).await;
+            wait_for("the token to have signed", PATIENCE, signed).await.unwrap();
             // The leader has no majority, so it can commit nothing, however long this takes.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             world.kill(leader);
@@ -193,11 +193,6 @@ fn signal(world: &mut World, nodes: &[u64], signal: Signal) {
     for id in nodes {
         world.cluster.node(*id).unwrap().signal(signal).unwrap();
     }
-}
-
-async fn until(what: &str, done: impl Fn() -> bool) {
-    let look = || async { if done() { Ok(()) } else { Err("not yet".to_owned()) } };
-    wait_for(what, PATIENCE, look).await.unwrap();
 }
 
 /// Waits until another node has recorded the signature.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use cli::dev::deadline::wait_for;
 use shim_faults::{FaultAction, FaultRule};
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 use tokio::task::JoinSet;
 

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use cli::dev::deadline::wait_for;
 use shim_faults::{FaultAction, FaultRule};
+use test_kit::wait_for;
 use tezos::Curve;
 
 use crate::cluster::power::reports;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
+use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey};
 use tokio::process::Command;
 

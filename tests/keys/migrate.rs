@@ -10,6 +10,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use node::admin::WatermarkExport;
 use serde_json::{Value, json};
+use test_kit::octez_node::MockOctezNode;
 use tezos::{Curve, PublicKey};
 use tokio::net::TcpListener;
 
@@ -144,14 +145,13 @@ pub(crate) fn header(date: &str) -> Value {
     json!({ "chain_id": CHAIN, "level": 500, "proto": 2, "timestamp": timestamp.trim() })
 }
 
-/// Starts a fake octez-node with this head. Returns its address.
-pub(crate) async fn octez_node(header: Value, sync_state: &str) -> String {
-    let status = json!({ "bootstrapped": true, "sync_state": sync_state });
-    let answer = |body: Value| get(move || std::future::ready(Json(body)));
-    let routes = Router::new()
-        .route("/chains/main/blocks/head/header", answer(header))
-        .route("/chains/main/is_bootstrapped", answer(status));
-    serve(routes).await
+/// Starts a mock octez-node that only serves this header and sync state. Returns its address.
+pub(crate) fn octez_node(header: Value, sync_state: &str) -> String {
+    let node = MockOctezNode::start(CHAIN, 500);
+    node.facts().unstubbed_status = Some(404);
+    node.stub("head/header", header);
+    node.stub("is_bootstrapped", json!({ "bootstrapped": true, "sync_state": sync_state }));
+    node.url
 }
 
 /// Starts a server that sends every client to HTTPS. Returns its address.
@@ -171,13 +171,13 @@ async fn a_key_without_watermarks_starts_above_the_head() {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::Ed25519).await;
     let hash = key.hash().to_string();
-    let synced = octez_node(header("now"), "synced").await;
-    let behind = octez_node(header("now"), "unsynced").await;
-    let old = octez_node(header("2 minutes ago"), "synced").await;
-    let ahead = octez_node(header("next year"), "synced").await;
+    let synced = octez_node(header("now"), "synced");
+    let behind = octez_node(header("now"), "unsynced");
+    let old = octez_node(header("2 minutes ago"), "synced");
+    let ahead = octez_node(header("next year"), "synced");
     let mut endless = header("now");
     endless["context"] = "0".repeat(1 << 20).into();
-    let endless = octez_node(endless, "synced").await;
+    let endless = octez_node(endless, "synced");
     let no_node = format!("http://127.0.0.1:{}", world.port(1));
     for (head, expected) in [
         (synced.clone(), "is on chain"),

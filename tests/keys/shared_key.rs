@@ -8,11 +8,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use cli::dev::config::Plan;
-use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use client::{Client, Options};
 use raft_store::disk;
 use serde_json::Value;
+use test_kit::wait_for;
 use tezos::{Curve, EncryptedSecretKey, Kind, PublicKey, SecretKey, Signature};
 
 use crate::support::world::{CHAIN, Outcome, PATIENCE, World, attestation, insist, plan};

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use client::{Client, Options};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use test_kit::wait_for;
 use tezos::Kind::{Attestation, Block, Preattestation};
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 use tokio::time::sleep;

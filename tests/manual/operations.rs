@@ -98,7 +98,7 @@ async fn the_commands_of_the_operations_page_work() {
     new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
     page.set("NEW_TOML", new.process.config().display().to_string());
     let chain = crate::support::world::CHAIN;
-    let head = octez_node(header("now"), "synced").await;
+    let head = octez_node(header("now"), "synced");
     page.set("HEAD", format!("{chain}={head}"));
     let recovered = page.run("cluster recover").await;
     assert!(recovered.contains("enrolled: "), "{recovered}");

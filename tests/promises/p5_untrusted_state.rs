@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use status::NodeReport;
+use test_kit::wait_for;
 use tezos::{Curve, Kind, LevelRound, PublicKey};
 
 use crate::support::world::{Outcome, PATIENCE, World, attestation};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cli::dev::deadline::wait_for;
 use rustix::process::Signal;
+use test_kit::wait_for;
 use tezos::Curve;
 use tokio::time::Instant;
 

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
-use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use node::http_client;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_kit::wait_for;
 use tezos::Curve;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;

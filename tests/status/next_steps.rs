@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use cli::dev::deadline::wait_for;
 use status::words::capital;
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 
 use crate::support::new_node::NewNode;

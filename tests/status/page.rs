@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use cli::dev::config::Plan;
-use cli::dev::deadline::wait_for;
+use test_kit::wait_for;
 use tezos::Curve;
 use tokio::process::Command;
 

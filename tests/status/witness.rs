@@ -1,7 +1,6 @@
 //! A cluster notices another signer with its key, and never stops a key without one (R24).
 
 mod bakery;
-mod chain;
 mod runs;
 mod situations;
 mod today;
@@ -9,14 +8,14 @@ mod today;
 use std::fs;
 use std::path::Path;
 
-use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
 use status::Status;
+use test_kit::octez_node::{Fault, MockOctezNode};
+use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
 use self::bakery::{Bakery, LOOK, preattestation, watching};
-use self::chain::{Chain, Fault};
 use crate::cluster::power::reports;
 use crate::support::new_node::{NewNode, configure};
 use crate::support::world::{CHAIN, PATIENCE, level_round};
@@ -114,7 +113,7 @@ async fn a_key_that_is_enabled_again_is_silent_and_watched_r24() {
     assert!(done && said.contains("signs immediately"), "{said}");
     bakery.bake(161, &[Kind::Preattestation]).await;
     assert!(bakery.key("disable", &[]).await.0);
-    let (done, said) = bakery.key("enable", &["--head", &Chain::at(170).await.head()]).await;
+    let (done, said) = bakery.key("enable", &["--head", &MockOctezNode::start(CHAIN, 170).head()]).await;
     assert!(done && said.contains("200, but another signer would not be seen"), "{said}");
 }
 
@@ -165,10 +164,10 @@ async fn a_broken_or_lying_octez_node_never_stops_a_key_r24() {
         let (at, old) = (level_round(level + 1, 0), preattestation(&bakery.key, 70, 1));
         let next = preattestation(&bakery.key, level + 1, 1);
         let elsewhere = consensus(hash.curve(), Kind::Preattestation, tezos::ChainId::MAINNET, at, 1);
-        chain.inject(hash, &old, &bakery.secret.sign(&old));
-        chain.inject(hash, &next, &stranger.sign(&next));
-        chain.inject(hash, &next, &bakery.secret.sign(&old));
-        chain.inject(hash, &next, &bakery.secret.sign(&elsewhere));
+        chain.facts().inject(hash, &old, &bakery.secret.sign(&old));
+        chain.facts().inject(hash, &next, &stranger.sign(&next));
+        chain.facts().inject(hash, &next, &bakery.secret.sign(&old));
+        chain.facts().inject(hash, &next, &bakery.secret.sign(&elsewhere));
         chain.facts().fault = fault;
         match fault {
             Fault::Hangs => chain.asked(LOOK, 1).await,

@@ -5,9 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use cli::dev::deadline::wait_for;
 use tempfile::TempDir;
-use test_kit::skip;
+use test_kit::{skip, wait_for};
 
 use crate::support::world::{PATIENCE, directory, quorate};
 

@@ -1,6 +1,5 @@
 //! What the tests share. There is no test in here.
 
-pub(crate) mod access_list;
 pub(crate) mod ceremony;
 pub(crate) mod checker;
 pub(crate) mod machine;

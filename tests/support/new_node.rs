@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use cli::dev::deadline::wait_for;
 use cli::dev::ports::Ports;
 use cli::dev::process::NodeProcess;
 use client::{Client, Options};
+use test_kit::wait_for;
 
 use crate::support::world::{PATIENCE, print_log, quorate};
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use cli::dev::config::Plan;
-use cli::dev::deadline::wait_for;
 use cli::dev::process::NodeProcess;
 use shim_faults::{FAULTS, FaultRule, FaultRules, MODULE, shim, softhsm};
 use tempfile::TempDir;
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey};
 
 use crate::support::world::{Outcome, PATIENCE, World, attestation, directory, plan};

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::deadline::Deadline;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
 use cli::dev::{cluster::Cluster, config::Plan};
 use client::{Client, ClientError};
 use tempfile::TempDir;
+use test_kit::wait_for;
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKey, Round, Signature};
 use tokio::sync::{Mutex, MutexGuard};
 

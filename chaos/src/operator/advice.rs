@@ -223,7 +223,7 @@ impl Person<'_> {
         lab.settle();
         lab.reach_first_levels();
         let level = lab.chain.level();
-        lab.wait(seconds, || lab.chain.attested.lock().range(level..).count() >= 2)
+        lab.wait(seconds, || lab.chain.attestations_since(level) >= 2)
     }
 }
 

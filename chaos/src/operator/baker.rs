@@ -9,11 +9,11 @@ use std::{io, thread};
 
 use cli::dev::message::consensus;
 use parking_lot::Mutex;
+use test_kit::wait_for_blocking;
 use tezos::authentication::authentication_message;
 use tezos::{ChainId, Kind, Level, LevelRound, Round, SecretKey};
 
 use super::balancer::NODE_HEADER;
-use super::command::within;
 use super::http;
 use super::lab::Lab;
 use super::machine::{Machine, named_in};
@@ -58,7 +58,7 @@ pub(super) fn ask_balancer(lab: &Lab) {
             thread::sleep(PAUSE);
             let status = offer(lab, Ipv4Addr::LOCALHOST, level, 0);
             if status == Some(200) {
-                lab.chain.attested.lock().insert(level);
+                lab.chain.attest(level);
             }
             lab.baker.balanced.store(level, Ordering::Relaxed);
             status
@@ -80,7 +80,8 @@ pub(super) fn ask_machine(lab: &Lab, machine: &Machine) {
                 offer(lab, ip, last, content | 0x20)?;
             }
             // In each fourth level, all machines get their messages at the same time.
-            within(HEAD_START, || level % 4 == 0 || lab.baker.balanced.load(Ordering::Relaxed) >= level);
+            let may_send = || level % 4 == 0 || lab.baker.balanced.load(Ordering::Relaxed) >= level;
+            wait_for_blocking("the request through HAProxy", HEAD_START, may_send).ok();
             offer(lab, ip, level, content)?;
             offer(lab, ip, level, content | 0x10)
         },
@@ -96,7 +97,7 @@ fn each_level(lab: &Lab, is_urgent: impl Fn() -> bool, ask: impl Fn(u32) -> Opti
         if level != done {
             match ask(level) {
                 Some(..500) => done = level,
-                _ => drop(within(RETRY, &is_urgent)),
+                _ => drop(wait_for_blocking("an urgent request", RETRY, &is_urgent)),
             }
         }
         thread::sleep(Duration::from_millis(if is_urgent() { 5 } else { 50 }));

@@ -1,17 +1,14 @@
-//! A stand-in for the octez-node. Its blocks show what the baker got through HAProxy. Its mempool is empty.
+//! The lab's chain. Its blocks contain the attestations that the baker obtained through HAProxy.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io;
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use raft_store::replica::system_clock;
-use serde_json::{Value, json};
+use serde_json::json;
+use test_kit::octez_node::{Facts, MockOctezNode};
 use tezos::{ChainId, PublicKeyHash};
-
-use super::http::TIMEOUT;
 
 /// The level at the start of a run.
 pub(super) const FIRST_LEVEL: u32 = 8_000_000;
@@ -23,62 +20,41 @@ pub(super) const HOST: &str = "10.0.0.10";
 #[derive(Debug)]
 pub(super) struct Chain {
     key: PublicKeyHash,
-    began: Instant,
-    skipped: AtomicU32,
-    pub(super) attested: Mutex<BTreeSet<u32>>,
+    node: MockOctezNode,
+    attested: Mutex<BTreeSet<u32>>,
 }
 
 impl Chain {
-    pub(super) fn new(key: PublicKeyHash) -> Self {
-        Self { key, began: Instant::now(), skipped: AtomicU32::new(0), attested: Mutex::default() }
+    pub(super) fn start(key: PublicKeyHash) -> io::Result<Self> {
+        let mut facts = Facts::new(ChainId::MAINNET, FIRST_LEVEL);
+        facts.growing_since = Some(Instant::now());
+        facts.unstubbed_status = Some(404);
+        facts.keep_alive = false;
+
+        let node = MockOctezNode::start_on(TcpListener::bind((HOST, 8732))?, facts);
+        node.stub(&format!("{key}/consensus_key"), json!({ "active": { "pkh": key } }));
+        node.stub("pending_operations", json!({ "validated": [] }));
+        node.stub("operations/0", json!([]));
+        Ok(Self { key, node, attested: Mutex::default() })
     }
 
     pub(super) fn level(&self) -> u32 {
-        let seconds = u32::try_from(self.began.elapsed().as_secs()).unwrap_or(u32::MAX);
-        let skipped = self.skipped.load(Ordering::Relaxed);
-        FIRST_LEVEL.saturating_add(seconds).saturating_add(skipped)
+        self.node.facts().head_level()
     }
 
     pub(super) fn skip_level(&self) {
-        self.skipped.fetch_add(1, Ordering::Relaxed);
+        let mut facts = self.node.facts();
+        facts.level = facts.level.saturating_add(1);
     }
 
-    /// Answers requests until the process ends.
-    pub(super) fn serve(&self, listener: &TcpListener) {
-        std::thread::scope(|scope| {
-            for mut client in listener.incoming().flatten() {
-                // A machine may lose its cable in the middle of a request.
-                scope.spawn(move || {
-                    client.set_read_timeout(Some(TIMEOUT)).ok();
-                    let lines = BufReader::new(&client).lines().map_while(Result::ok);
-                    let request: String = lines.take_while(|line| !line.is_empty()).collect();
-                    let answer = request.split([' ', '?']).nth(1).and_then(|path| self.answer(path));
-                    let (status, body) = answer.map_or((404, Value::Null), |body| (200, body));
-                    let response = format!("HTTP/1.0 {status} \r\n\r\n{body}");
-                    client.write_all(response.as_bytes()).ok();
-                });
-            }
-        });
+    /// Includes the baker's attestation for `level` in the following block.
+    pub(super) fn attest(&self, level: u32) {
+        let operations = json!([{ "contents": [{ "metadata": { "consensus_key": self.key } }] }]);
+        self.node.stub(&format!("blocks/{}/operations/0", level.saturating_add(1)), operations);
+        self.attested.lock().insert(level);
     }
 
-    fn answer(&self, path: &str) -> Option<Value> {
-        let (key, parts) = (self.key.to_string(), path.split('/').collect::<Vec<_>>());
-        Some(match *parts {
-            [.., "head", "header"] => {
-                let now = chrono::DateTime::from_timestamp(system_clock()().as_secs().cast_signed(), 0);
-                json!({ "chain_id": ChainId::MAINNET, "level": self.level(), "timestamp": now })
-            }
-            [.., "is_bootstrapped"] => json!({ "bootstrapped": true, "sync_state": "synced" }),
-            [.., baker, "consensus_key"] if baker == key => json!({ "active": { "pkh": key } }),
-            [.., "mempool", _] => json!({ "validated": [] }),
-            [.., "blocks", block, "operations", "0"] => {
-                let level = block.parse::<u32>().ok()?.saturating_sub(1);
-                match self.attested.lock().contains(&level) {
-                    true => json!([{ "contents": [{ "metadata": { "consensus_key": key } }] }]),
-                    false => json!([]),
-                }
-            }
-            _ => return None,
-        })
+    pub(super) fn attestations_since(&self, level: u32) -> usize {
+        self.attested.lock().range(level..).count()
     }
 }

@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+
+use test_kit::wait_for_blocking;
 
 /// How long a command may take. Some wait half a minute for a node.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -19,18 +20,6 @@ pub(super) struct Said {
     pub(super) is_ok: bool,
     /// Both outputs.
     pub(super) text: String,
-}
-
-/// Waits for a condition. Returns whether it came in time.
-pub(super) fn within(limit: Duration, mut is_done: impl FnMut() -> bool) -> bool {
-    let began = Instant::now();
-    while !is_done() {
-        if began.elapsed() > limit {
-            return false;
-        }
-        thread::sleep(Duration::from_millis(40));
-    }
-    true
 }
 
 /// Runs shell commands that must succeed.
@@ -66,7 +55,7 @@ pub(super) fn terminal(line: &str) -> io::Result<Said> {
     let mut child = spawn(&line, output.path())?;
     let mut keys = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
     let (mut text, mut changed, mut answered) = (String::new(), Instant::now(), 0);
-    within(PATIENCE, || {
+    let answer_prompts = || {
         let now = read(output.path());
         if now != text {
             (text, changed) = (now, Instant::now());
@@ -80,7 +69,8 @@ pub(super) fn terminal(line: &str) -> io::Result<Said> {
         let waits = text.ends_with(": ") || text.contains("Waiting until the chain shows no signature");
         let has_ended = !matches!(child.try_wait(), Ok(None));
         has_ended || join_line(&text).is_some() || waits && changed.elapsed() > PUZZLED
-    });
+    };
+    wait_for_blocking("the command to finish", PATIENCE, answer_prompts).ok();
     // This fails if the command has ended.
     keys.write_all(&[3]).ok();
     let is_ok = end(&mut child, PUZZLED)? || join_line(&text).is_some();
@@ -97,7 +87,7 @@ fn spawn(line: &str, output: &Path) -> io::Result<Child> {
 
 /// Waits for a process, and kills it if it is late. Returns whether it has succeeded.
 pub(super) fn end(child: &mut Child, limit: Duration) -> io::Result<bool> {
-    within(limit, || !matches!(child.try_wait(), Ok(None)));
+    wait_for_blocking("the process to exit", limit, || !matches!(child.try_wait(), Ok(None))).ok();
     child.kill()?;
     Ok(child.wait()?.success())
 }

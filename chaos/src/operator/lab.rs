@@ -1,17 +1,16 @@
 //! Everything in one run: the machines, the chain, the baker's machine and the judge.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use parking_lot::Mutex;
+use test_kit::wait_for_blocking;
 use tezos::{Curve, SecretKey};
 
 use super::baker::{self, Baker};
 use super::balancer::Balancer;
-use super::chain::{self, Chain};
-use super::command::within;
+use super::chain::Chain;
 use super::judge::Judge;
 use super::machine::{self, Machine, Programs, State};
 use super::step::{Steps, Verb};
@@ -47,7 +46,7 @@ impl Lab {
         let key = SecretKey::generate(curve).map_err(io::Error::other)?;
         let lab = Arc::new(Self {
             machines: machines.collect::<Result<_, _>>()?,
-            chain: Chain::new(key.public_key().hash()),
+            chain: Chain::start(key.public_key().hash())?,
             key,
             is_shared,
             voters: steps.0.iter().find(|step| step.verb == Verb::Devices).map(|step| step.machines.clone()),
@@ -55,8 +54,6 @@ impl Lab {
             balancer: Mutex::default(),
             judge: Mutex::default(),
         });
-        let listener = TcpListener::bind((chain::HOST, 8732))?;
-        lab.spawn(move |lab| lab.chain.serve(&listener));
         lab.spawn(Self::watch);
         lab.spawn(baker::ask_balancer);
         for number in 1..=count {
@@ -134,7 +131,7 @@ impl Lab {
     pub(super) fn wait(&self, seconds: u64, mut is_done: impl FnMut() -> bool) -> bool {
         let (limit, clock) = (Duration::from_secs(seconds), || self.judge.lock().clock);
         let end = clock().saturating_add(limit);
-        within(limit.saturating_mul(5), || is_done() || clock() > end);
+        wait_for_blocking("the condition", limit.saturating_mul(5), || is_done() || clock() > end).ok();
         is_done()
     }
 

@@ -13,9 +13,10 @@ use parking_lot::Mutex;
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use test_kit::wait_for_blocking;
 
 use super::chain::HOST;
-use super::command::{PATIENCE, sh, within};
+use super::command::{PATIENCE, sh};
 use super::http;
 
 /// Where the signer of each device listens.
@@ -180,7 +181,8 @@ impl Machine {
             let line = format!("exec setsid {line} </dev/null >>m{n}/node.log 2>&1");
             self.state.lock().is_starting = true;
             let mut node = std::process::Command::new("sh").args(["-c", &line]).spawn()?;
-            within(PATIENCE, || !matches!(node.try_wait(), Ok(None)) || self.ask("/status").is_some());
+            let has_settled = || !matches!(node.try_wait(), Ok(None)) || self.ask("/status").is_some();
+            wait_for_blocking("the node to respond or exit", PATIENCE, has_settled).ok();
             self.state.lock().is_starting = false;
             std::thread::spawn(move || node.wait());
         }
@@ -193,7 +195,7 @@ impl Machine {
         // Its files stay locked until the last thread has ended.
         let has_ended = || pid.is_none_or(|pid| !Path::new(&format!("/proc/{pid}")).exists());
         let late = || io::Error::other(format!("the node of m{} does not stop", self.number));
-        within(PATIENCE, has_ended).then_some(()).ok_or_else(late)
+        wait_for_blocking("the node to exit", PATIENCE, has_ended).ok().ok_or_else(late)
     }
 
     /// Restarts the node as systemd does, with one of the programs.

@@ -15,7 +15,8 @@ use std::{
 };
 
 use shim_faults::{FaultAction, FaultRule};
-use shimmed_token::{READY, ShimmedToken, until, write};
+use shimmed_token::{READY, ShimmedToken, write};
+use test_kit::wait_for_blocking;
 
 #[test]
 fn without_rules_the_shim_only_forwards() {
@@ -112,7 +113,7 @@ fn a_call_that_hangs_does_not_block_others() {
     };
     token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang).times(1));
     let mut hanging = token.start_probe(&[&READY[..], &["sign"]].concat());
-    until("the hang", || token.faults.calls("C_Sign") == 1);
+    wait_for_blocking("the hang", Duration::from_secs(60), || token.faults.calls("C_Sign") == 1).unwrap();
     assert_eq!(token.faults.used("hang"), 1);
     assert!(token.has_logged("C_Sign", "hang"));
     assert_eq!(token.run_ready(&["sign"]), ["sign: ok"]);

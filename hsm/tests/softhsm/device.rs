@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use hsm::HsmErrorKind;
 use shim_faults::{FaultAction, FaultRule};
+use test_kit::wait_for;
 use tezos::Curve;
 
-use crate::token::{SIGN, Token, eventually, failed, key, signed, signs_again, until, works};
+use crate::token::{PATIENCE, SIGN, Token, failed, key, signed, signs_again, until, works};
 
 /// How long it may take to notice that a token has disappeared or returned, on a slow machine.
 const SOON: Duration = Duration::from_secs(15);
@@ -37,7 +38,7 @@ async fn no_pin_is_tried_before_a_late_token_appears_r28() {
     token.take_away();
     let module = token.start_with(token.patient());
     failed(&module, "was not found").await;
-    eventually("five tries", || token.processes() >= 5).await;
+    wait_for("five tries", PATIENCE, async || token.processes() >= 5).await.unwrap();
     assert_eq!(token.faults.calls("C_Login"), 0);
     token.bring_back();
     let back = Instant::now();
@@ -58,7 +59,7 @@ async fn the_error_of_a_missing_token_is_reported_once_r28() {
     let mut status = module.status();
     status.borrow_and_update();
     let tries = token.processes();
-    eventually("three more tries", || token.processes() >= tries + 3).await;
+    wait_for("three more tries", PATIENCE, async || token.processes() >= tries + 3).await.unwrap();
     assert!(!status.has_changed().unwrap(), "{:?}", status.borrow());
 }
 
@@ -73,7 +74,7 @@ async fn a_signature_that_hangs_fails_in_time_r30() {
     assert!(asked.elapsed() < SIGN + Duration::from_secs(5), "{:?}", asked.elapsed());
     assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
     signs_again(&module, key).await;
-    eventually("a new process", || token.processes() >= 2).await;
+    wait_for("a new process", PATIENCE, async || token.processes() >= 2).await.unwrap();
     signs_again(&module, key).await;
 }
 
@@ -88,10 +89,10 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
         let gone = signed(&module, key);
         tokio::select! {
             _ = gone => panic!("it should hang"),
-            () = eventually("a hang", || token.faults.used("C_Sign") == used) => {}
+            hung = wait_for("a hang", PATIENCE, async || token.faults.used("C_Sign") == used) => hung.unwrap(),
         }
     }
-    eventually("a new process", || token.processes() >= 2).await;
+    wait_for("a new process", PATIENCE, async || token.processes() >= 2).await.unwrap();
     works(&module).await;
     signed(&module, key).await.unwrap();
 }
@@ -109,7 +110,7 @@ async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
         };
         token.once("C_Sign", FaultAction::Return(lost.into()));
         signed(&module, key).await.unwrap_err();
-        eventually(function, || token.faults.used(function) == 1).await;
+        wait_for(function, PATIENCE, async || token.faults.used(function) == 1).await.unwrap();
         signs_again(&module, key).await;
     }
 }
@@ -133,7 +134,7 @@ async fn a_check_that_hangs_does_not_delay_reconnecting_r28() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::P256);
     token.once("C_GetSessionInfo", FaultAction::Hang);
-    eventually("a hang", || token.faults.used("C_GetSessionInfo") == 1).await;
+    wait_for("a hang", PATIENCE, async || token.faults.used("C_GetSessionInfo") == 1).await.unwrap();
     token.once("C_Sign", FaultAction::Return("CKR_DEVICE_ERROR".into()));
     signed(&module, key).await.unwrap();
 }
@@ -150,7 +151,7 @@ async fn a_module_crash_fails_no_request_r28() {
         assert_eq!(token.processes(), processes);
     }
     token.once("C_GetSessionInfo", FaultAction::Crash);
-    eventually("a crash without a request", || token.processes() >= 4).await;
+    wait_for("a crash without a request", PATIENCE, async || token.processes() >= 4).await.unwrap();
     signs_again(&module, key).await;
 }
 
@@ -163,7 +164,7 @@ async fn a_module_that_always_crashes_restarts_with_pauses_r28() {
     signed(&module, key).await.unwrap_err();
     failed(&module, "ended").await;
     let (begun, before) = (Instant::now(), token.processes());
-    eventually("three more tries", || token.processes() >= before + 3).await;
+    wait_for("three more tries", PATIENCE, async || token.processes() >= before + 3).await.unwrap();
     assert!(begun.elapsed() > Duration::from_millis(500), "{:?}", begun.elapsed());
     token.faults.remove("crash");
     works(&module).await;

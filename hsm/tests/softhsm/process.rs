@@ -9,9 +9,10 @@ use std::time::Duration;
 use hsm::HsmErrorKind;
 use rustix::process::{Pid, Signal, kill_process};
 use shim_faults::{FaultAction, FaultRule};
+use test_kit::{wait_for, wait_for_blocking};
 use tezos::Curve;
 
-use crate::token::{Token, eventually, eventually_within, failed, key, signed, signs_again, works};
+use crate::token::{PATIENCE, Token, failed, key, signed, signs_again, works};
 
 /// The variable with the path of the token for [`parent`].
 const HOME: &str = "QUORATE_TEST_HOME";
@@ -63,15 +64,16 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
         let Some(token) = Token::new() else { return };
         let mut parent = start_parent(&token, hangs);
         let minute = Duration::from_secs(60);
-        eventually_within(minute, "a ready parent", || match hangs {
+        wait_for_blocking("a ready parent", minute, || match hangs {
             0 => token.faults.calls("C_GetSessionInfo") > 0,
             _ => token.faults.used("hang") == hangs,
-        });
+        })
+        .unwrap();
         let child = token.pid();
         assert!(runs(child));
         parent.kill().unwrap();
         parent.wait().unwrap();
-        eventually_within(Duration::from_secs(1), "the end of the child", || !runs(child));
+        wait_for_blocking("the end of the child", Duration::from_secs(1), || !runs(child)).unwrap();
     }
 }
 
@@ -80,10 +82,10 @@ async fn a_process_ends_with_its_module() {
     let Some(token) = Token::new() else { return };
     let module = token.ready_patient().await;
     token.faults.add("hang", &FaultRule::new("C_GetSessionInfo", FaultAction::Hang));
-    eventually("a hang", || token.faults.used("hang") >= 1).await;
+    wait_for("a hang", PATIENCE, async || token.faults.used("hang") >= 1).await.unwrap();
     let child = token.pid();
     drop(module);
-    eventually_within(SOON, "the end of the child", || !runs(child));
+    wait_for_blocking("the end of the child", SOON, || !runs(child)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,7 +94,7 @@ async fn a_killed_idle_process_is_replaced() {
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Ed25519);
     signal(token.pid(), Signal::KILL);
-    eventually("a new process", || token.processes() == 2).await;
+    wait_for("a new process", PATIENCE, async || token.processes() == 2).await.unwrap();
     // SoftHSM writes its token during the login, and loses it if it is killed then.
     signs_again(&module, key).await;
     signal(token.pid(), Signal::KILL);
@@ -112,7 +114,7 @@ async fn requests_that_lose_their_process_share_the_next_one_r28() {
             tokio::spawn(async move { signed(&module, key).await })
         })
         .collect();
-    eventually("four hangs", || token.faults.used("hang") == 4).await;
+    wait_for("four hangs", PATIENCE, async || token.faults.used("hang") == 4).await.unwrap();
     signal(token.pid(), Signal::KILL);
     for one in all {
         one.await.unwrap().unwrap();
@@ -131,7 +133,7 @@ async fn a_stopped_process_is_replaced_r30() {
     let late = signed(&module, key).await.unwrap_err();
     assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
     signs_again(&module, key).await;
-    eventually_within(SOON, "the end of the stopped one", || !runs(child));
+    wait_for_blocking("the end of the stopped one", SOON, || !runs(child)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -157,7 +159,7 @@ async fn a_process_with_invalid_responses_is_reported_and_killed() {
         assert!(error.contains("module process"), "{error}");
         let pid = || fs::read_to_string(&note).ok()?.trim().parse().ok();
         drop(module);
-        eventually_within(SOON, "the end of it", || !pid().is_some_and(runs));
+        wait_for_blocking("the end of it", SOON, || !pid().is_some_and(runs)).unwrap();
     }
     let mut config = token.config();
     config.launch.program = "/nonexistent/quorate".into();

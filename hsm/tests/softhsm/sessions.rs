@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use hsm::parent::{Module, ModuleStatus};
 use shim_faults::FaultAction;
+use test_kit::wait_for;
 use tezos::Curve;
 use tokio::sync::watch;
 
-use crate::token::{PATIENCE, Token, eventually, key, retry, signed, signs_again, works};
+use crate::token::{PATIENCE, Token, key, retry, signed, signs_again, works};
 
 /// An error that lasts no longer than this is not reported.
 const GRACE: Duration = Duration::from_millis(300);
@@ -150,7 +151,7 @@ async fn an_idle_module_notices_a_lost_login_r28() {
     let key = key(&module, Curve::P256);
     let logins = token.faults.calls("C_Login");
     token.once("C_GetSessionInfo", FaultAction::Return("CKR_SESSION_HANDLE_INVALID".into()));
-    eventually("another login", || token.faults.calls("C_Login") > logins).await;
+    wait_for("another login", PATIENCE, async || token.faults.calls("C_Login") > logins).await.unwrap();
     signs_again(&module, key).await;
     assert_eq!(token.processes(), 1);
 }
@@ -205,7 +206,11 @@ async fn a_refresh_fails_no_request() {
         reported_only_if_slow(&module, &mut status, took).await;
         // A request survives only as many refreshes as it has tries.
         let before = so_far();
-        eventually("the end of each request", || so_far().iter().zip(before).all(|(now, before)| *now > before)).await;
+        wait_for("the end of each request", PATIENCE, async || {
+            so_far().iter().zip(before).all(|(now, before)| *now > before)
+        })
+        .await
+        .unwrap();
     }
     looking.store(false, Ordering::Relaxed);
     for one in all {

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use shim_faults::{FaultAction, FaultRule};
+use test_kit::wait_for;
 use tezos::Curve;
 
-use crate::token::{CURVES, PATIENCE, SIGN, Token, eventually, key, retry, signed, signs_again, until, works};
+use crate::token::{CURVES, PATIENCE, SIGN, Token, key, retry, signed, signs_again, until, works};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_curves_sign_with_a_low_s() {
@@ -44,7 +45,7 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
     assert!(public_key.verify(b"message", &wrong).is_err());
     let signatures = token.faults.calls("C_Sign");
     module.report_bad_signature(key);
-    eventually("a new process", || token.processes() == 2).await;
+    wait_for("a new process", PATIENCE, async || token.processes() == 2).await.unwrap();
     signs_again(&module, key).await;
     // Three challenges and one request.
     assert_eq!(token.faults.calls("C_Sign"), signatures + 4);

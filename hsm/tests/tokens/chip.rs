@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use hsm::parent::{Ceremony, Module};
 use hsm::{HsmErrorKind, KeyName};
-use test_kit::skip;
+use test_kit::{skip, wait_for};
 use tezos::Curve;
 
 use crate::pins::TestPins;
-use crate::waiting::{PATIENCE, eventually, key, signed, signs_again, works};
+use crate::waiting::{PATIENCE, key, signed, signs_again, works};
 use crate::{device, trial};
 
 /// `TPM_CC_Create` and `TPM_CC_CreateLoaded`.
@@ -86,7 +86,7 @@ async fn a_slow_tpm_creates_keys_beside_a_node_r28() {
     let mut token = Ceremony::open(device.config(), pins).await.unwrap();
     chip.slow.store(true, SeqCst);
     let baker = async || {
-        eventually("a busy TPM", || chip.busy.load(SeqCst)).await;
+        wait_for("a busy TPM", PATIENCE, async || chip.busy.load(SeqCst)).await.unwrap();
         let late = signed(&node, key).await.unwrap_err();
         assert_eq!(late.kind, HsmErrorKind::TimedOut, "{late}");
     };

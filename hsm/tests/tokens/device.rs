@@ -10,9 +10,10 @@ use hsm::parent::{LaunchConfig, Timeouts, TokenConfig, initialize};
 use hsm::{Pin, TokenName};
 use shim_faults::{FaultAction, FaultRule, FaultRules};
 use tempfile::TempDir;
+use test_kit::wait_for;
 
 use crate::chip::Chip;
-use crate::waiting::eventually;
+use crate::waiting::PATIENCE;
 
 const PIN: &str = "1234-user";
 const SO_PIN: &str = "5678-officer";
@@ -109,7 +110,7 @@ impl Device {
         let succeeds = |line: &str| shell(line).status().unwrap().success();
         succeeds(&format!("command -v {}", line.split(' ').next()?)).then_some(())?;
         self.servers.push(shell(&format!("exec {line}")).spawn().unwrap());
-        eventually(line, || succeeds(ready)).await;
+        wait_for(line, PATIENCE, async || succeeds(ready)).await.unwrap();
         Some(())
     }
 }

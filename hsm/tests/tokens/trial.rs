@@ -6,11 +6,12 @@ use std::time::Instant;
 use hsm::parent::{Ceremony, Module};
 use hsm::{HsmError, KeyName, PinState};
 use shim_faults::{FaultAction, FaultRule};
+use test_kit::wait_for;
 use tezos::{Curve, SecretKey};
 
 use crate::device::Device;
 use crate::pins::TestPins;
-use crate::waiting::{eventually, failed, signed, signs_again, until, works};
+use crate::waiting::{PATIENCE, failed, signed, signs_again, until, works};
 
 fn pins(device: &Device) -> Arc<TestPins> {
     Arc::new(TestPins::new(device.pin.as_bytes()))
@@ -89,7 +90,7 @@ pub(crate) async fn outages(device: &Device, name: &str) {
         // No request shows it.
         failed(&module, code).await;
         let tries = || device.faults.used("C_Login") + device.faults.used("C_Sign");
-        eventually("more tries than a wrong PIN gets", || tries() > 5).await;
+        wait_for("more tries than a wrong PIN gets", PATIENCE, async || tries() > 5).await.unwrap();
         remote.iter().for_each(|name| device.faults.remove(name));
         for key in keys.keys() {
             signs_again(&module, *key).await;

@@ -21,7 +21,6 @@ pub mod transport;
 pub mod trust;
 
 #[cfg(test)]
-#[expect(clippy::arithmetic_side_effects, reason = "a deadline of a test is near")]
 mod tests;
 
 /// The format of the messages between nodes.

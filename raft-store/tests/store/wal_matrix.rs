@@ -5,6 +5,7 @@
 //! missing.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, fs};
 
 use openraft::RaftLogReader as _;
@@ -15,7 +16,7 @@ use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::rollback_guard::RollbackGuard;
 
 use crate::entries::{append, id, indexes, large_entry, meta, vote};
-use test_kit::copy;
+use test_kit::{copy, wait_for_blocking};
 
 /// The number of places in each file that are damaged, if not 3.
 const PLACES: &str = "QUORATE_TEST_PLACES";
@@ -67,7 +68,7 @@ async fn image(keep: &Path, two_logs: bool) -> PathBuf {
     let synced = log.durable().written;
     append(&mut log, 1, GUARDED + 1, ENTRIES).await;
     if two_logs {
-        until(&path, || logs(&path).len() == 2 && !files(&path.join("db"), |n| n.ends_with(".sst")).is_empty());
+        wait_for_flush(&path);
     }
     if !two_logs {
         log.publish_snapshot(&meta(1, APPLIED), b"the rows").unwrap();
@@ -92,14 +93,13 @@ async fn image(keep: &Path, two_logs: bool) -> PathBuf {
 }
 
 /// Waits for a background thread of RocksDB, which sends no notice.
-fn until(dir: &Path, mut done: impl FnMut() -> bool) {
-    for _attempt in 0..1000 {
-        if done() {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(5));
-    }
-    panic!("RocksDB did not finish in time: {:?}", files(&dir.join("db"), |_| true));
+fn wait_for_flush(dir: &Path) {
+    let db = dir.join("db");
+    let check = || {
+        let is_flushed = logs(dir).len() == 2 && !files(&db, |name| name.ends_with(".sst")).is_empty();
+        is_flushed.then_some(()).ok_or_else(|| format!("{:?}", files(&db, |_| true)))
+    };
+    wait_for_blocking("RocksDB to flush", Duration::from_secs(5), check).unwrap();
 }
 
 /// Opens a data directory and compares its contents with what was acknowledged.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 use test_kit::device::{Device, Model, Trouble};
+use test_kit::wait_for_blocking;
 use tezos::{Curve, SecretKey};
 
 use super::site::Site;
@@ -93,11 +94,8 @@ fn a_voter_gets_a_device_and_a_recovery_asks_for_no_order() {
         let status: serde_json::Value = serde_json::from_str(&site.script(4, "status --json").unwrap()).unwrap();
         status["nodes"][0]["applied"].as_u64().unwrap()
     };
-    let (before, deadline) = (applied(), cli::dev::deadline::Deadline::after(PATIENCE));
-    while applied() < before + 2 {
-        assert!(!deadline.passed());
-        std::thread::sleep(PATIENCE / 150);
-    }
+    let before = applied();
+    wait_for_blocking("two more log entries", PATIENCE, || applied() >= before + 2).unwrap();
     // Each entry for an order would reach the device, which complains about it.
     assert_eq!(devices[2].state().complaints, [""; 0]);
 }

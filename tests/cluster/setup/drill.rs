@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use test_kit::wait_for_blocking;
+
 use super::site::Site;
 use crate::support::world::PATIENCE;
 
@@ -74,9 +76,7 @@ fn the_node_comes_back_after_the_command_was_killed() {
             site.until(2, "cluster status", "1 of 3 nodes may fail now");
             let drill = site.run(2, "drill --yes").play("... Ctrl-C wakes it.");
             let start = Instant::now();
-            while !is_frozen() {
-                assert!(start.elapsed() < PATIENCE);
-            }
+            wait_for_blocking("the node to freeze", PATIENCE, is_frozen).unwrap();
             assert!(
                 Command::new("pkill")
                     .args(["--signal", signal, "-P", &drill.id().to_string()])
@@ -84,11 +84,9 @@ fn the_node_comes_back_after_the_command_was_killed() {
                     .unwrap()
                     .success()
             );
-            while is_frozen() {
-                // Its own time limit is 21 seconds.
-                assert!(start.elapsed() < Duration::from_secs(15), "{signal}");
-                thread::sleep(Duration::from_millis(20));
-            }
+            // The drill would resume the node after 21 seconds anyway.
+            let limit = Duration::from_secs(15).saturating_sub(start.elapsed());
+            wait_for_blocking(&format!("the node to resume after SIG{signal}"), limit, || !is_frozen()).unwrap();
         }
     });
 }

@@ -1,29 +1,24 @@
 //! Machines for `quorate setup`, which uses the usual ports. Each is a directory, and an address in a random part of
-//! the loopback network that transcripts call 10.0.0.x. A stand-in for an octez-node is at 10.0.0.10.
+//! the loopback network that transcripts call 10.0.0.x. A mock octez-node is at 10.0.0.10.
 
-use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
-use std::time::Instant;
-use std::{fs, thread};
 
 use cli::dev::message::consensus;
 use node::admin::WatermarkExport;
-use parking_lot::Mutex;
-use raft_store::replica::system_clock;
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_kit::octez_node::{Facts, MockOctezNode};
+use test_kit::wait_for_blocking;
 use tezos::authentication::authentication_message;
 use tezos::{ChainId, Curve, Kind, PublicKey, SecretKey};
 
 use super::terminal::{Terminal, real};
-use crate::support::access_list;
 use crate::support::world::{PATIENCE, directory, level_round, quorate, quoted};
 
 /// Two accounts of octez's sandbox.
@@ -37,13 +32,10 @@ const NAMES: [(&str, &str); 4] = [
 pub(super) const SCRIPT: &str =
     "setup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --authorized-key $CLIENT_KEY --yes";
 
-/// The answers of the octez-node, by the end of their path.
-type Chain = Arc<Mutex<BTreeMap<String, String>>>;
-
 pub(super) struct Site {
     dir: TempDir,
     pub(super) names: Vec<(&'static str, String)>,
-    chain: Chain,
+    octez_node: MockOctezNode,
     /// Signs the requests of the baker.
     client: SecretKey,
 }
@@ -56,9 +48,14 @@ impl Site {
                 let network = format!("127.{}.{b}.", a | 128);
                 Some((TcpListener::bind(format!("{network}10:8732")).ok()?, network))
             });
-        let ((listener, network), dir, chain) = (free.unwrap(), directory(), Chain::default());
-        let answers = Arc::clone(&chain);
-        thread::spawn(move || serve(&listener, &answers));
+        let (listener, network) = free.unwrap();
+
+        let mut facts = Facts::new(ChainId::MAINNET, 8_012_341);
+        facts.unstubbed_status = Some(500);
+        facts.keep_alive = false;
+        let octez_node = MockOctezNode::start_on(listener, facts);
+
+        let dir = directory();
         let mut names = NAMES.map(|(name, real)| (name, real.to_owned())).to_vec();
         let client = SecretKey::generate(Curve::Ed25519).unwrap();
         names.extend([
@@ -68,8 +65,7 @@ impl Site {
             ("10.0.0.", network),
             ("$DIR", dir.path().display().to_string()),
         ]);
-        let site = Self { dir, names, chain, client };
-        site.chain("is_bootstrapped", &json!({ "bootstrapped": true, "sync_state": "synced" }));
+        let site = Self { dir, names, octez_node, client };
         site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": "$BAKER" } }));
         site.chain("pending_operations", &json!({}));
         site.attested(false);
@@ -96,7 +92,7 @@ impl Site {
     }
 
     pub(super) fn chain(&self, path: &str, answer: &Value) {
-        self.chain.lock().insert(self.real(path), self.real(&answer.to_string()));
+        self.octez_node.stub(&self.real(path), self.real(&answer.to_string()));
     }
 
     /// Sets whether the blocks have an attestation of the baker.
@@ -172,14 +168,12 @@ impl Site {
     /// Repeats a command until it prints a text.
     #[track_caller]
     pub(super) fn until(&self, machine: u8, words: &str, text: &str) {
-        let start = Instant::now();
-        loop {
-            let (Ok(said) | Err(said)) = self.script(machine, words);
-            if said.contains(&self.real(text)) {
-                return;
-            }
-            assert!(start.elapsed() < PATIENCE, "no {text:?} in {said}");
-        }
+        let expected = self.real(text);
+        let prints_text = || {
+            let (Ok(output) | Err(output)) = self.script(machine, words);
+            output.contains(&expected).then_some(()).ok_or(output)
+        };
+        wait_for_blocking(&format!("`{words}` to print {text:?}"), PATIENCE, prints_text).unwrap();
     }
 
     /// Returns whether a node signs an attestation of the baker, or refuses it.
@@ -234,11 +228,8 @@ impl Site {
         let pid = self.pid(machine);
         kill_process(pid, Signal::TERM).unwrap();
 
-        let start = Instant::now();
-        while fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1) {
-            assert!(start.elapsed() < PATIENCE, "node {machine} did not stop");
-            thread::sleep(PATIENCE / 1000);
-        }
+        let is_running = || fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1);
+        wait_for_blocking(&format!("node {machine} to stop"), PATIENCE, || !is_running()).unwrap();
     }
 
     /// Starts a node in the background, as its service would after a reboot.
@@ -272,26 +263,5 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         (1..=5).for_each(|machine| self.kill(machine));
-    }
-}
-
-fn serve(listener: &TcpListener, chain: &Chain) {
-    for mut client in listener.incoming().flatten() {
-        let request: String =
-            BufReader::new(&client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-        let now = chrono::DateTime::from_timestamp(system_clock()().as_secs().cast_signed(), 0);
-        let mut chain = chain.lock().clone();
-        chain.insert(
-            "header".to_owned(),
-            json!({ "chain_id": ChainId::MAINNET, "level": 8_012_341, "timestamp": now }).to_string(),
-        );
-        let is_asked = |path: &str| [' ', '?'].iter().any(|end| request.contains(&format!("/{path}{end}")));
-        let answer = chain.iter().find(|(path, _)| is_asked(path));
-        let path = request.split([' ', '?']).nth(1).unwrap_or_default();
-        let (status, body) = match path.starts_with("/ping/") || access_list::allows(access_list::DEFAULT, path) {
-            true => answer.map_or((500, "[]"), |(_, body)| (200, body)),
-            false => (401, ""),
-        };
-        write!(client, "HTTP/1.0 {status} \r\n\r\n{body}").ok();
     }
 }

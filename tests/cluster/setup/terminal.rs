@@ -4,9 +4,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
-use std::time::Duration;
 
-use cli::dev::deadline::Deadline;
+use test_kit::wait_for_blocking;
 
 use crate::support::world::PATIENCE;
 
@@ -102,14 +101,8 @@ impl Terminal {
 
     #[track_caller]
     fn wait(&mut self) -> ExitStatus {
-        let deadline = Deadline::after(PATIENCE);
-        loop {
-            if let Some(status) = self.script.try_wait().unwrap() {
-                return status;
-            }
-            assert!(!deadline.passed(), "it hangs: {}", self.seen.join(" "));
-            thread::sleep(Duration::from_millis(10));
-        }
+        let exit_status = || self.script.try_wait().unwrap().ok_or_else(|| self.seen.join(" "));
+        wait_for_blocking("the command to exit", PATIENCE, exit_status).unwrap()
     }
 
     /// Returns the last line for other machines.

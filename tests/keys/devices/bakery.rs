@@ -4,10 +4,10 @@ use std::fs;
 use std::sync::Arc;
 
 use cli::dev::config::Plan;
-use cli::dev::deadline::wait_for;
 use raft_store::disk::write_atomically;
 use tempfile::TempDir;
 use test_kit::device::{Device, Model, Trouble};
+use test_kit::wait_for;
 use tezos::{Curve, PublicKey, SecretKey};
 
 use crate::support::world::{Outcome, PATIENCE, World, attestation, plan};
@@ -24,10 +24,6 @@ pub(super) struct Bakery {
     pub(super) world: World,
     pub(super) devices: Vec<Arc<Device>>,
     _sockets: TempDir,
-}
-
-pub(super) async fn until(what: &str, is_done: impl AsyncFn() -> bool) {
-    wait_for(what, PATIENCE, || async { is_done().await.then_some(()).ok_or_else(String::new) }).await.unwrap();
 }
 
 impl Bakery {
@@ -92,7 +88,7 @@ impl Bakery {
                 let is_right = status.nodes.iter().all(|node| node.can_sign.values().all(|can| *can == works(node.id)));
                 is_right && !status.settling && status.leader.is_some_and(works)
             };
-            until("the nodes to know the devices", knows).await;
+            wait_for("the nodes to know the devices", PATIENCE, knows).await.unwrap();
         }
     }
 

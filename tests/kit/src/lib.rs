@@ -11,14 +11,18 @@
 
 pub mod device;
 pub mod hostile;
+pub mod octez_node;
 pub mod reference;
 pub mod releases;
+mod wait;
 
 use std::env;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
+
+pub use self::wait::{CheckResult, TimedOut, wait_for, wait_for_blocking};
 
 /// The variable with the file for the reasons. Only `run-tests` sets it, which gives each test a
 /// separate process.

@@ -1,15 +1,15 @@
 //! A cluster with one key, its octez-node, and another signer with the same key.
 
 use cli::dev::config::Plan;
-use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use cli::dev::process::NodeProcess;
 use node::admin::KeyPolicyReport;
 use node::config::PasswordSource;
 use status::Status;
+use test_kit::octez_node::MockOctezNode;
+use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 
-use super::chain::Chain;
 use crate::support::raw;
 use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
 
@@ -17,7 +17,7 @@ use crate::support::world::{CHAIN, PATIENCE, World, level_round, plan};
 pub(super) const LOOK: &str = "pending_operations";
 
 /// Plans a cluster without keys that looks at the chain each `interval_ms`.
-pub(super) fn watching(chain: &Chain, interval_ms: u64, more: &str) -> Plan {
+pub(super) fn watching(chain: &MockOctezNode, interval_ms: u64, more: &str) -> Plan {
     let head = chain.head();
     let settings = format!("octez_node = \"{head}\"\ntimes.witness_interval_ms = {interval_ms}\n{more}");
     Plan { settings: settings.leak(), ..plan(&[]) }
@@ -41,7 +41,7 @@ pub(super) fn preattestation(key: &PublicKey, level: u32, content: u64) -> Vec<u
 /// A cluster with one key, and its octez-node.
 pub(super) struct Bakery {
     pub(super) world: World,
-    pub(super) chain: Chain,
+    pub(super) chain: MockOctezNode,
     pub(super) secret: SecretKey,
     pub(super) key: PublicKey,
     pub(super) hash: String,
@@ -50,7 +50,7 @@ pub(super) struct Bakery {
 impl Bakery {
     /// Starts a cluster whose minutes take 1.2 seconds. `$URL` in the settings is that of the octez-node.
     pub(super) async fn start(curve: Curve, level: u32, settings: &str) -> Self {
-        let chain = Chain::at(level).await;
+        let chain = MockOctezNode::start(CHAIN, level);
         let secrets = [SecretKey::generate(curve).unwrap()];
         let plan = watching(&chain, 100, &settings.replace("$URL", &chain.url));
         let world = World::create(plan, |node| store(node, &secrets)).await;
@@ -73,9 +73,11 @@ impl Bakery {
     /// Lets the chain reach a level, at which another signer signs.
     pub(super) fn other_signs(&self, level: u32) {
         let bytes = preattestation(&self.key, level, 1);
-        self.chain.facts().level = level;
         let signature = self.secret.sign(&bytes);
-        self.chain.inject(self.key.hash(), &bytes, &signature);
+
+        let mut facts = self.chain.facts();
+        facts.level = level;
+        facts.inject(self.key.hash(), &bytes, &signature);
     }
 
     /// Lets the chain reach a level, and the cluster sign these messages for it.
@@ -86,7 +88,7 @@ impl Bakery {
             let signed = self.world.insist(&[1, 2, 3], &self.key, &bytes).await;
             let signature = signed.signature();
             if *kind == Kind::Preattestation {
-                self.chain.inject(self.key.hash(), &bytes, &signature);
+                self.chain.facts().inject(self.key.hash(), &bytes, &signature);
             }
         }
     }

@@ -11,11 +11,11 @@ use client::Client;
 use futures_util::future::join_all;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use tezos::{Curve, Kind, PublicKey, SecretKey};
+use test_kit::octez_node::MockOctezNode;
+use tezos::{Curve, Kind, SecretKey};
 use tokio::time::{Instant, interval, sleep};
 
 use super::bakery::{Bakery, LOOK, preattestation, store, watching};
-use super::chain::Chain;
 use crate::support::world::{CHAIN, CURVES, World, plan};
 
 /// The number of runs of each kind. With it, a look takes five sixths of a level, as on Mainnet. Without
@@ -35,7 +35,7 @@ enum Other {
 
 struct Runs {
     world: World,
-    chain: Chain,
+    chain: MockOctezNode,
     secrets: Vec<SecretKey>,
     level_time: Duration,
     rounds: usize,
@@ -55,7 +55,7 @@ impl Runs {
     async fn start(seed: u64) -> Self {
         let runs: Option<usize> = env::var(RUNS).ok().map(|runs| runs.parse().unwrap());
         let (interval_ms, level_ms) = runs.map_or((100, 400), |_| (250, 300));
-        let chain = Chain::at(1000).await;
+        let chain = MockOctezNode::start(CHAIN, 1000);
         let curves = CURVES.into_iter().cycle().take(KEYS);
         let secrets: Vec<_> = curves.map(|it| SecretKey::generate(it).unwrap()).collect();
         let plan = watching(&chain, interval_ms, "");
@@ -160,12 +160,12 @@ impl Runs {
             None => None,
         };
         if let Some(signature) = signature {
-            self.chain.inject(key.hash(), &theirs, &signature);
+            self.chain.facts().inject(key.hash(), &theirs, &signature);
             signed.other.insert(level);
         }
         match self.world.client(&[1, 2, 3]).sign(key, &own).await {
             Ok(signature) => {
-                self.chain.inject(key.hash(), &own, &signature);
+                self.chain.facts().inject(key.hash(), &own, &signature);
                 signed.own.insert(level);
             }
             Err(error) if error.to_string().contains("is disabled") => {
@@ -218,7 +218,8 @@ async fn no_key_is_disabled_without_a_second_signer_r24() {
 #[tokio::test]
 async fn the_requests_of_a_day_have_less_than_20_mb() {
     let bakery = Bakery::start(Curve::Bls12_381, 1000, "").await;
-    let (chain, key): (&Chain, &PublicKey) = (&bakery.chain, &bakery.key);
+    let chain = &bakery.chain;
+    let key = &bakery.key;
     chain.facts().baker = Some((key.hash(), key.hash()));
     bakery.enroll(&["--chain", &format!("{CHAIN}=900")]).await;
     let level_time = Duration::from_millis(120);

@@ -5,15 +5,15 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use parking_lot::Mutex;
 use status::{Code, Cost, Problem};
+use test_kit::octez_node::Fault;
+use test_kit::wait_for;
 use tezos::{Curve, Kind, PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
 
 use super::bakery::Bakery;
-use super::chain::Fault;
 use crate::support::world::{CHAIN, PATIENCE, level_round, post};
 
 const MINUTE: Duration = Duration::from_millis(1200);
@@ -55,8 +55,11 @@ impl Scene {
             for level in 101.. {
                 sleep(Duration::from_millis(300)).await;
                 let does = *does.lock();
-                chain.facts().level = level;
-                chain.facts().missed += u32::from(does == Baker::IsLate);
+                {
+                    let mut facts = chain.facts();
+                    facts.level = level;
+                    facts.missed += u32::from(does == Baker::IsLate);
+                }
                 let message = |kind, content| consensus(Curve::Ed25519, kind, CHAIN, level_round(level, 0), content);
                 let [block, vote] = [Kind::Block, Kind::Attestation].map(|kind| message(kind, 0));
                 let requests = match does {

@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use test_kit::octez_node::{CYCLE, DEFAULT_ACCESS_LIST, Fault};
+use test_kit::wait_for;
 use tezos::{Curve, Kind};
 
 use super::bakery::Bakery;
-use super::chain::{CYCLE, Fault};
 use crate::cluster::power::reports;
 use crate::support::world::{CHAIN, World, attestation, level_round};
 
@@ -18,7 +19,9 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     {
         let mut facts = bakery.chain.facts();
         facts.baker = Some((DELEGATE.parse().unwrap(), bakery.key.hash()));
-        facts.rights = Some(vec![first + 3, first + 5, first + 6, first + 19]);
+        // Baking rights are only visible with the access list from the manual.
+        facts.access_list = include_str!("../../../docs/watching.md");
+        facts.rights = vec![first + 3, first + 5, first + 6, first + 19];
         facts.made = vec![first + 3, first + 6, 2 * CYCLE];
     }
     let chain = format!("{CHAIN}={first}");
@@ -44,7 +47,9 @@ async fn every_node_shows_what_was_due_signed_and_missed() {
     // In the next cycle, the octez-node hides the rights.
     {
         let mut facts = bakery.chain.facts();
-        (facts.level, facts.missed, facts.rights) = (2 * CYCLE, 0, None);
+        facts.level = 2 * CYCLE;
+        facts.missed = 0;
+        facts.access_list = DEFAULT_ACCESS_LIST;
     }
     bakery.bake(2 * CYCLE, Kind::ALL).await;
     bakery.chain.facts().level += 2;
@@ -65,7 +70,7 @@ async fn a_cluster_without_an_octez_node_counts_and_says_what_it_lacks() {
         let lacks = status.contains("has no `octez_node` in node.toml");
         (counts && lacks).then_some(()).ok_or(status)
     };
-    let shown = cli::dev::deadline::wait_for("the counts", crate::support::world::PATIENCE, look);
+    let shown = wait_for("the counts", crate::support::world::PATIENCE, look);
     shown.await.unwrap();
 }
 

@@ -17,6 +17,7 @@ use rustix::{
     fs::{FallocateFlags, Mode, OFlags, RenameFlags, fallocate, renameat_with},
     io::Errno,
 };
+use test_kit::wait_for_blocking;
 
 #[test]
 fn open_flags_work() {
@@ -125,11 +126,8 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
     assert_eq!(rig.control.stats().used_bytes, 3 * 4096);
     drop(file);
     // The kernel reports the last close with a delay.
-    let started = std::time::Instant::now();
-    while rig.control.stats().used_bytes > 0 {
-        assert!(started.elapsed().as_secs() < 60, "the space of the file was never freed");
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
+    let is_freed = || rig.control.stats().used_bytes == 0;
+    wait_for_blocking("the file's space to be freed", std::time::Duration::from_secs(60), is_freed).unwrap();
 }
 
 #[test]

@@ -21,9 +21,7 @@ use tezos::Curve;
 
 pub(crate) use pins::TestPins;
 pub(crate) use test_kit::skip;
-pub(crate) use waiting::{
-    PATIENCE, eventually, eventually_within, failed, key, retry, signed, signs_again, until, works,
-};
+pub(crate) use waiting::{PATIENCE, failed, key, retry, signed, signs_again, until, works};
 
 /// The ids, curves and types of the keys.
 pub(crate) const CURVES: [(u8, Curve, &str); 3] =

@@ -1,11 +1,11 @@
 //! Helpers that use a module and wait for its status.
 
 use std::sync::mpsc::Receiver;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hsm::HsmError;
 use hsm::parent::{Module, ModuleStatus};
+use test_kit::wait_for;
 use tezos::{Curve, Digest, PublicKeyHash, Signature};
 
 /// How long a test waits for anything, on a slow machine.
@@ -35,14 +35,11 @@ pub(crate) async fn signed(module: &Module, key: PublicKeyHash) -> Result<Signat
 
 /// Signs until it succeeds: a request fails too if the module has not noticed the error yet.
 pub(crate) async fn signs_again(module: &Module, key: PublicKeyHash) {
-    let asking = async {
-        while signed(module, key).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let asked = tokio::time::timeout(PATIENCE, asking).await;
+    let sign = async || signed(module, key).await.map_err(|error| format!("{error:?}"));
+    // The outer timeout also catches a request that never returns.
+    let result = tokio::time::timeout(PATIENCE, wait_for("a signature", PATIENCE, sign)).await;
     let status = module.status().borrow().clone();
-    assert!(asked.is_ok(), "no request was signed: {status:?}");
+    assert!(matches!(result, Ok(Ok(_))), "no request was signed: {result:?}, {status:?}");
 }
 
 /// Waits until the status of a module meets a condition.
@@ -69,22 +66,4 @@ pub(crate) async fn works(module: &Module) -> ModuleStatus {
 /// Waits until a module has an error with this text.
 pub(crate) async fn failed(module: &Module, words: &str) -> ModuleStatus {
     until(module, words, |now| now.error.as_ref().is_some_and(|error| error.what.contains(words))).await
-}
-
-/// Waits until a condition holds that no status shows.
-pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let limit = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < limit, "{what} did not happen");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
-/// Does the same with a time limit, and without a runtime.
-pub(crate) fn eventually_within(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-    let limit = Instant::now() + limit;
-    while !holds() {
-        assert!(Instant::now() < limit, "{what} did not happen in time");
-        thread::sleep(Duration::from_millis(2));
-    }
 }

@@ -16,10 +16,11 @@ use rustls::pki_types::ServerName;
 use rustls::server::ServerSessionMemoryCache;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, HandshakeKind, SignatureScheme};
+use test_kit::wait_for;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::subscriber::DefaultGuard;
@@ -67,15 +68,11 @@ impl Write for Log {
 
 impl Log {
     async fn wait_for(&self, words: &str) {
-        let ends = Instant::now() + TIME;
-        loop {
+        let is_logged = || async {
             let text = String::from_utf8(self.0.lock().unwrap().clone()).unwrap();
-            if text.contains(words) {
-                return;
-            }
-            assert!(Instant::now() < ends, "{words:?} is not in the log: {text}");
-            sleep(Duration::from_millis(10)).await;
-        }
+            text.contains(words).then_some(()).ok_or(text)
+        };
+        wait_for(&format!("{words:?} in the log"), TIME, is_logged).await.unwrap();
     }
 }
 

@@ -16,10 +16,11 @@ use rules::command::{ApplyOutcome, Enrollment, OperatorCommand};
 use rules::policy::{self, PolicyDecision, Request};
 use rules::state::{Chains, KeyRole, Policy, SignatureMode};
 use tempfile::TempDir;
+use test_kit::wait_for;
 use tezos::message::SignableMessage;
 use tezos::{Curve, Kind, Level, PublicKeyHash, SecretKey};
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -147,31 +148,23 @@ impl World {
 
     /// Waits until all running nodes know the same leader, and returns it.
     pub(super) async fn leader(&self) -> u64 {
-        let ends = soon();
-        loop {
+        let common_leader = || async {
             let seen: Vec<_> = self.nodes.values().map(|node| node.view().borrow().leader).collect();
             let first = seen.first().copied().flatten();
-            if let Some(leader) =
-                first.filter(|leader| seen.iter().all(|seen| *seen == Some(*leader)) && self.nodes.contains_key(leader))
-            {
-                return leader;
-            }
-            assert!(Instant::now() < ends, "no common leader: {seen:?}");
-            sleep(Duration::from_millis(10)).await;
-        }
+            let all_agree = seen.iter().all(|leader| *leader == first);
+            first.filter(|leader| all_agree && self.nodes.contains_key(leader)).ok_or_else(|| format!("{seen:?}"))
+        };
+        wait_for("a common leader", PATIENCE, common_leader).await.unwrap()
     }
 
     /// Requests a grant for an attestation at `level` from the leader. Tries again if the leader
     /// changes.
     pub(super) async fn advance(&self, level: u32, salt: u8) -> GrantDecision {
-        let ends = soon();
-        loop {
-            match self.try_advance(self.leader().await, level, salt).await {
-                Ok(decision) => return decision,
-                Err(error) => assert!(Instant::now() < ends, "{error}"),
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
+        let request = || async {
+            let leader = self.leader().await;
+            self.try_advance(leader, level, salt).await.map_err(|error| error.to_string())
+        };
+        wait_for("a grant decision", PATIENCE, request).await.unwrap()
     }
 
     pub(super) async fn try_advance(&self, node: u64, level: u32, salt: u8) -> Result<GrantDecision, CommitError> {
@@ -192,21 +185,19 @@ impl World {
 
     /// Waits until the watermark is at `level` on every running node.
     pub(super) async fn wait_for_watermark(&self, level: u32) {
-        let ends = soon();
-        for node in self.nodes.values() {
-            loop {
-                let highest = {
-                    let state = node.replica().unwrap().state();
-                    let watermarks = state.keys.get(&self.pkh()).map(|key| key.watermarks.clone());
-                    watermarks.into_iter().flatten().map(|(_, watermark)| watermark.level_round.level.get()).max()
-                };
-                if highest == Some(level) {
-                    break;
+        let all_reached = || async {
+            for (id, node) in &self.nodes {
+                let state = node.replica().unwrap().state();
+                let watermarks = state.keys.get(&self.pkh()).map(|key| key.watermarks.clone());
+                let highest =
+                    watermarks.into_iter().flatten().map(|(_, watermark)| watermark.level_round.level.get()).max();
+                if highest != Some(level) {
+                    return Err(format!("node {id} is at {highest:?}"));
                 }
-                assert!(Instant::now() < ends, "{node:?} has a watermark at {highest:?}, not {level}");
-                sleep(Duration::from_millis(10)).await;
             }
-        }
+            Ok(())
+        };
+        wait_for(&format!("a watermark at level {level}"), PATIENCE, all_reached).await.unwrap();
     }
 
     /// Ends a node without a transfer of leadership.

@@ -12,14 +12,8 @@ pub(super) fn reserve_port() -> TcpSocket {
 
 /// Listens as soon as the port is free, which may be a moment after the last node has ended.
 pub(super) async fn listen(at: SocketAddr) -> TcpListener {
-    let ends = soon();
-    loop {
-        match TcpListener::bind(at).await {
-            Ok(listener) => return listener,
-            Err(error) => assert!(Instant::now() < ends, "{at}: {error}"),
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
+    let bind = || async { TcpListener::bind(at).await.map_err(|error| error.to_string()) };
+    wait_for(&format!("{at} to be free"), PATIENCE, bind).await.unwrap()
 }
 
 pub(super) async fn start_on(data_dir: DataDir, listener: TcpListener) -> Result<Cluster, ExitError> {
@@ -40,15 +34,8 @@ pub(super) async fn start_on(data_dir: DataDir, listener: TcpListener) -> Result
 /// Waits until a data directory is no longer in use. The last task of a node ends a moment after
 /// the node.
 pub(super) async fn free(directory: &Path) {
-    let ends = soon();
-    loop {
-        let locked = fs::File::open(directory).unwrap().try_lock().is_err();
-        if !locked {
-            return;
-        }
-        assert!(Instant::now() < ends, "{} is still open", directory.display());
-        sleep(Duration::from_millis(10)).await;
-    }
+    let is_unlocked = || async { fs::File::open(directory).unwrap().try_lock().is_ok() };
+    wait_for(&format!("{} to be closed", directory.display()), PATIENCE, is_unlocked).await.unwrap();
 }
 
 /// Opens and closes a data directory, which increases its boot counter.

@@ -1,0 +1,258 @@
+//! The mock's state, and the RPC responses derived from it. They have the fields and sizes of real responses.
+
+use std::collections::BTreeMap;
+use std::time::{Instant, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use tezos::{ChainId, Curve, PublicKeyHash, Signature};
+
+use super::access_list::{self, DEFAULT_ACCESS_LIST};
+
+/// The number of levels in a Mainnet cycle.
+pub const CYCLE: u32 = 14_400;
+
+/// How the node misbehaves.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fault {
+    /// Works normally.
+    None,
+    /// Holds back responses until the fault is cleared.
+    Hangs,
+    /// Responds with status 503.
+    Restarts,
+    /// Responds with 10 MB of JSON.
+    Floods,
+    /// Responds with HTML.
+    NoJson,
+    /// Claims to be on Mainnet.
+    OtherChain,
+    /// Reports an empty mempool.
+    NoMempool,
+    /// Reports a head that is a minute old.
+    Lags,
+    /// Reports a head that is an hour old.
+    Stuck,
+}
+
+/// Everything that determines the node's responses.
+#[derive(Debug)]
+pub struct Facts {
+    /// The level of the head, not counting growth from `growing_since`.
+    pub level: u32,
+    /// If set, the chain grows by one level per second from this moment on.
+    pub growing_since: Option<Instant>,
+    /// The current fault. Stubs are only affected by [`Fault::Hangs`].
+    pub fault: Fault,
+    /// Text containing the `GET` rules of the RPC access list. Other RPCs fail with status 401.
+    pub access_list: &'static str,
+    /// If set, only the header, the sync status and stubs are served. Other requests fail with this status.
+    pub unstubbed_status: Option<u16>,
+    /// Whether connections stay open after a response.
+    pub keep_alive: bool,
+    /// The only delegate, and its consensus key.
+    pub baker: Option<(PublicKeyHash, PublicKeyHash)>,
+    /// How many levels the delegate has missed.
+    pub missed: u32,
+    /// Whether the delegate is deactivated.
+    pub is_deactivated: bool,
+    /// The delegate's active and pending consensus keys. If unset, that RPC fails.
+    pub keys: Option<(PublicKeyHash, Option<PublicKeyHash>)>,
+    /// The protocol that is being adopted.
+    pub adoption: Option<&'static str>,
+    /// Whether blocks contain no attestations.
+    pub has_empty_blocks: bool,
+    /// The response body for a monitoring ping.
+    pub pong: &'static str,
+    /// How many times the delegate has been denounced.
+    pub denunciations: usize,
+    /// The levels at which the delegate has baking rights. The default access list hides them.
+    pub rights: Vec<u32>,
+    /// The levels that the delegate has baked.
+    pub made: Vec<u32>,
+    /// The request count and the bytes in both directions, by last path segment.
+    pub traffic: BTreeMap<String, (u64, u64)>,
+    pub(super) chain: ChainId,
+    /// Fixed response bodies, by path suffix.
+    pub(super) stubs: BTreeMap<String, String>,
+    /// Preattestations, each with its claimed signer and the last level at which it is visible.
+    mempool: Vec<(PublicKeyHash, u32, Value)>,
+}
+
+impl Facts {
+    /// Describes a healthy, synced node without delegates.
+    pub fn new(chain: ChainId, level: u32) -> Self {
+        Self {
+            level,
+            growing_since: None,
+            fault: Fault::None,
+            access_list: DEFAULT_ACCESS_LIST,
+            unstubbed_status: None,
+            keep_alive: true,
+            baker: None,
+            missed: 0,
+            is_deactivated: false,
+            keys: None,
+            adoption: None,
+            has_empty_blocks: false,
+            pong: "",
+            denunciations: 0,
+            rights: Vec::new(),
+            made: Vec::new(),
+            traffic: BTreeMap::new(),
+            chain,
+            stubs: BTreeMap::new(),
+            mempool: Vec::new(),
+        }
+    }
+
+    /// Returns the current level of the head.
+    pub fn head_level(&self) -> u32 {
+        let growth = self.growing_since.map_or(0, |start| start.elapsed().as_secs());
+        self.level + u32::try_from(growth).unwrap()
+    }
+
+    /// Adds a signed preattestation to the mempool, where it stays for its level and the next.
+    pub fn inject(&mut self, key: PublicKeyHash, bytes: &[u8], signature: &Signature) {
+        let (start, end) = bytes.split_at(bytes.len() - 40);
+        let number = |at: usize| u32::from_be_bytes(end[at..at + 4].try_into().unwrap());
+        // octez does not show the curve of a short signature.
+        let signature = match key.curve() {
+            Curve::Bls12_381 => signature.to_string(),
+            Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => base58(&[0x04, 0x82, 0x2b], signature.as_raw()),
+        };
+        let operation = json!({
+            "hash": "o".repeat(51),
+            "protocol": "P".repeat(51),
+            "branch": base58(&[0x01, 0x34], &start[5..37]),
+            "contents": [{
+                "kind": "preattestation", "slot": 7, "level": number(0), "round": number(4),
+                "block_payload_hash": base58(&[0x01, 0x6a, 0xf2], &end[8..]),
+            }],
+            "signature": signature,
+        });
+
+        let level = self.head_level();
+        self.mempool.retain(|(_, last, _)| *last >= level);
+        let last = number(0).max(level) + 1;
+        self.mempool.push((key, last, operation));
+    }
+
+    pub(super) fn answer(&self, path: &str, query: &str) -> (u16, String) {
+        if !path.starts_with("/ping/") && !access_list::allows(self.access_list, path) {
+            return (401, String::new());
+        }
+
+        let stubs = self.stubs.iter().filter(|(suffix, _)| path.ends_with(*suffix));
+        if let Some((_, body)) = stubs.max_by_key(|(suffix, _)| suffix.len()) {
+            return (200, body.clone());
+        }
+
+        let is_always_served = path.ends_with("/header") || path.ends_with("/is_bootstrapped");
+        match self.unstubbed_status {
+            Some(status) if !is_always_served => (status, "[]".to_owned()),
+            _ => self.simulate(path, query),
+        }
+    }
+
+    fn simulate(&self, path: &str, query: &str) -> (u16, String) {
+        let parts: Vec<&str> = path.split('/').skip(1).collect();
+        let (block, parts) = match parts.as_slice() {
+            ["ping", ..] => ("", parts.as_slice()),
+            ["chains", "main", "blocks", block, rest @ ..] => (*block, rest),
+            ["chains", "main", rest @ ..] => ("", rest),
+            _ => return (404, String::new()),
+        };
+
+        let is_delegate = |key: &str| self.baker.is_some_and(|(own, _)| own.to_string() == key);
+        let value = match (self.fault, parts) {
+            (_, ["ping", "refused"]) => return (404, String::new()),
+            (_, ["ping", _]) => return (200, self.pong.to_owned()),
+            (Fault::Restarts, _) => return (503, String::new()),
+            // Without optimization, serde would take seconds to build this.
+            (Fault::Floods, _) => return (200, format!(r#"{{"validated":["{}"]}}"#, "0".repeat(10_000_000))),
+            (Fault::NoJson, _) => return (200, "<html>".to_owned()),
+            (_, ["header"]) => self.header(),
+            (_, ["is_bootstrapped"]) => json!({ "bootstrapped": true, "sync_state": "synced" }),
+            (_, ["mempool", "pending_operations"]) => self.pending(query),
+            (_, ["helpers", "current_level"]) => json!({
+                "level": self.head_level(), "level_position": self.head_level(), "cycle": self.head_level() / CYCLE,
+                "cycle_position": self.head_level() % CYCLE, "expected_commitment": false,
+            }),
+            (_, ["context", "delegates", key, "participation"]) if is_delegate(key) => json!({
+                "expected_cycle_activity": 100_800, "minimal_cycle_activity": 67_200,
+                "missed_slots": self.missed * 7, "missed_levels": self.missed,
+                "remaining_allowed_missed_slots": 33_579, "expected_attesting_rewards": "5000000",
+            }),
+            (_, ["context", "delegates", key, "denunciations"]) if is_delegate(key) => {
+                vec![json!({ "misbehaviour": { "kind": "block" } }); self.denunciations].into()
+            }
+            (_, ["context", "delegates", key, "deactivated"]) if is_delegate(key) => self.is_deactivated.into(),
+            (_, ["context", "delegates", _, "consensus_key"]) if let Some((active, pending)) = self.keys => {
+                let pendings = Vec::from_iter(pending.map(|key| json!({ "cycle": 9, "pkh": key })));
+                json!({ "active": { "pkh": active }, "pendings": pendings })
+            }
+            (_, ["votes", "current_period"]) => {
+                let kind = if self.adoption.is_some() { "adoption" } else { "proposal" };
+                json!({ "voting_period": { "index": 180, "kind": kind, "start_position": 0 }, "position": 7, "remaining": 14 * CYCLE })
+            }
+            (_, ["votes", "current_proposal"]) => json!(self.adoption),
+            (_, ["operations", "0"]) if self.has_empty_blocks => json!([]),
+            (_, ["helpers", "baking_rights"]) => self.rights.iter().map(|level| json!({ "level": level })).collect(),
+            (_, ["metadata"]) => {
+                let is_made = self.made.contains(&block.parse().unwrap());
+                let key = self
+                    .baker
+                    .filter(|_| is_made)
+                    .map(|(_, key)| key.to_string())
+                    .unwrap_or_else(|| "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU".to_owned());
+                json!({ "baker_consensus_key": key, "balance_updates": "0".repeat(3000) })
+            }
+            (_, ["operations", "0"]) => {
+                let (delegate, key) = self.baker.unzip();
+                let committee = json!([{ "delegate": delegate, "consensus_pkh": key }]);
+                json!([{ "contents": [{ "metadata": { "committee": committee } }] }])
+            }
+            _ => return (500, "[]".to_owned()),
+        };
+        (200, value.to_string())
+    }
+
+    fn header(&self) -> Value {
+        let age_s = match self.fault {
+            Fault::Lags => 60,
+            Fault::Stuck => 3600,
+            Fault::None
+            | Fault::Hangs
+            | Fault::Restarts
+            | Fault::Floods
+            | Fault::NoJson
+            | Fault::OtherChain
+            | Fault::NoMempool => 0,
+        };
+        let at_s = UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() - age_s;
+        let chain = if self.fault == Fault::OtherChain { ChainId::MAINNET } else { self.chain };
+        json!({
+            "chain_id": chain, "level": self.head_level(), "timestamp": chrono::DateTime::from_timestamp(at_s, 0),
+            "hashes_and_signature": "0".repeat(750),
+        })
+    }
+
+    fn pending(&self, query: &str) -> Value {
+        let shown = self.mempool.iter().filter(|(key, last, _)| {
+            let is_source = query.contains(&format!("source={key}"));
+            is_source && *last >= self.head_level() && self.fault != Fault::NoMempool
+        });
+        let shown: Vec<_> = shown.map(|(.., operation)| operation).collect();
+        json!({
+            "validated": shown, "refused": [], "outdated": [], "branch_refused": [], "branch_delayed": [],
+            "unprocessed": [],
+        })
+    }
+}
+
+fn base58(prefix: &[u8], data: &[u8]) -> String {
+    let body = [prefix, data].concat();
+    let checksum = Sha256::digest(Sha256::digest(&body));
+    bs58::encode([&body, &checksum[..4]].concat()).into_string()
+}
