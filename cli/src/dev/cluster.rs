@@ -1,7 +1,5 @@
 //! A cluster of three nodes on this machine.
 
-use std::time::Duration;
-
 use client::{Client, Options};
 use futures_util::future::try_join_all;
 use node::admin::KeyReport;
@@ -9,14 +7,12 @@ use node::exit::ExitError;
 use node::http_client;
 use status::Status;
 use tezos::PublicKey;
-use tokio::time::sleep;
 
 use super::config::{self, Plan};
-use super::deadline::{Deadline, POLL, wait_for};
+use super::deadline::{STEP_MAX, wait_for};
 use super::keys;
 use super::ports::Ports;
 use super::process::NodeProcess;
-use crate::local::AdminClient;
 
 /// A cluster of three nodes. Dropping it kills them.
 #[derive(Debug)]
@@ -25,9 +21,6 @@ pub struct Cluster {
     keys: Vec<PublicKey>,
     signatures: &'static str,
 }
-
-/// The limit for each step. They take a second or two, and longer on a busy machine.
-const STEP_MAX: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// Creates the files of the cluster, and keeps those of an earlier run. Starts no node.
@@ -38,15 +31,16 @@ impl Cluster {
         Ok(Self { keys: keys::create(plan, &nodes).await?, nodes, signatures: plan.signatures })
     }
 
+    /// Creates a cluster from configured nodes. The caller initializes them and provides any keys.
+    pub const fn from_nodes(nodes: Vec<NodeProcess>) -> Self {
+        Self { nodes, keys: Vec::new(), signatures: "recorded" }
+    }
+
     /// Starts the nodes, bootstraps the cluster and enrolls its keys. Waits until all nodes can sign.
     pub async fn start(&mut self) -> Result<(), ExitError> {
         self.nodes.iter_mut().try_for_each(NodeProcess::start)?;
-        let mut command = vec!["cluster".to_owned(), "bootstrap".to_owned()];
-        for id in 1..=3 {
-            command.push(self.first_status(id).await?.facts.member);
-        }
-        let command: Vec<&str> = command.iter().map(String::as_str).collect();
-        try_join_all(self.nodes.iter().map(|node| node.run(&command))).await?;
+        let members = self.members().await?;
+        try_join_all(self.nodes.iter().map(|node| node.bootstrap(&members))).await?;
         self.enroll().await?;
         self.ready().await
     }
@@ -54,6 +48,17 @@ impl Cluster {
     /// Returns the nodes, by id.
     pub fn nodes(&self) -> &[NodeProcess] {
         &self.nodes
+    }
+
+    /// Returns the IDs of the nodes that were started and aren't known to have exited.
+    pub fn running(&self) -> Vec<u64> {
+        self.nodes.iter().filter(|node| node.pid().is_some()).map(NodeProcess::id).collect()
+    }
+
+    /// Returns a node, to inspect it or run commands on it.
+    pub fn get(&self, id: u64) -> Result<&NodeProcess, ExitError> {
+        let node = self.nodes.iter().find(|node| node.id() == id);
+        node.ok_or_else(|| no_node(id))
     }
 
     /// Returns a node, to start or kill it.
@@ -78,20 +83,20 @@ impl Cluster {
 
     /// Returns the status of the cluster, as a node sees it.
     pub async fn status(&self, id: u64) -> Result<Status, ExitError> {
-        self.admin(id)?.status().await
+        self.get(id)?.admin()?.status().await
     }
 
     /// Returns all keys with their policies and high watermarks, as a node has them.
     pub async fn key_reports(&self, id: u64) -> Result<Vec<KeyReport>, ExitError> {
-        Ok(self.admin(id)?.keys().await?.keys)
+        Ok(self.get(id)?.admin()?.keys().await?.keys)
     }
 
     /// Waits until all running nodes have the same leader, and returns its id.
     pub async fn leader(&self) -> Result<u64, ExitError> {
         wait_for("a leader", STEP_MAX, || async {
             let mut leaders = Vec::new();
-            for node in self.running() {
-                let status = self.status(node.id()).await;
+            for id in self.running() {
+                let status = self.status(id).await;
                 leaders.push(status.map_err(|error| error.to_string())?.leader);
             }
             match leaders.first() {
@@ -105,29 +110,39 @@ impl Cluster {
     /// Waits until all running nodes can serve signing requests.
     pub async fn ready(&mut self) -> Result<(), ExitError> {
         self.nodes.iter_mut().try_for_each(NodeProcess::check_running)?;
+        self.nodes_ready(&self.running()).await
+    }
+
+    /// Waits until these nodes can serve signing requests. Fails if one of them exits.
+    pub async fn nodes_ready(&mut self, ids: &[u64]) -> Result<(), ExitError> {
         let http = http_client::builder().timeout(STEP_MAX).build().map_err(ExitError::failed)?;
-        for node in self.running() {
+        for &id in ids {
+            let node = self.node(id)?;
             let url = format!("{}/readyz", node.ops_url());
-            wait_for(&format!("node {} to be ready", node.id()), STEP_MAX, || async {
+            let check = || async {
                 let response = http.get(&url).send().await.and_then(reqwest::Response::error_for_status);
                 response.map(drop).map_err(|error| error.to_string())
-            })
-            .await?;
+            };
+            node.wait_for_step(&format!("node {id} to be ready"), check).await?;
         }
         Ok(())
     }
 
     /// Waits until a node that was just started answers.
-    async fn first_status(&mut self, id: u64) -> Result<Status, ExitError> {
-        let deadline = Deadline::after(STEP_MAX);
-        loop {
-            self.node(id)?.check_running()?;
-            match self.status(id).await {
-                Ok(status) => return Ok(status),
-                Err(error) if deadline.passed() => return Err(error),
-                Err(_) => sleep(POLL).await,
-            }
+    pub async fn first_status(&mut self, id: u64) -> Result<Status, ExitError> {
+        let node = self.node(id)?;
+        let admin = node.admin()?;
+        let check = || async { admin.status().await.map_err(|error| error.to_string()) };
+        node.wait_for_step(&format!("node {id} to answer"), check).await
+    }
+
+    /// Waits until all nodes answer, and returns the arguments for `quorate cluster bootstrap`.
+    pub async fn members(&mut self) -> Result<Vec<String>, ExitError> {
+        let mut members = Vec::new();
+        for id in 1..=3 {
+            members.push(self.first_status(id).await?.facts.member);
         }
+        Ok(members)
     }
 
     async fn enroll(&self) -> Result<(), ExitError> {
@@ -163,16 +178,6 @@ impl Cluster {
         };
         let missing = self.keys.iter().filter(|key| !enrolled(key));
         Ok(missing.map(ToString::to_string).collect())
-    }
-
-    fn running(&self) -> impl Iterator<Item = &NodeProcess> {
-        self.nodes.iter().filter(|node| node.pid().is_some())
-    }
-
-    fn admin(&self, id: u64) -> Result<AdminClient, ExitError> {
-        let node = self.nodes.iter().find(|node| node.id() == id);
-        let socket = node.ok_or_else(|| no_node(id))?.data_dir().join("admin.sock");
-        AdminClient::new(&socket, STEP_MAX)
     }
 }
 

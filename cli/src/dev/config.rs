@@ -36,26 +36,31 @@ pub(super) fn create_node(plan: &Plan, id: u64, ports: Ports) -> Result<NodeProc
     disk::create_dir(&dir).map_err(ExitError::failed)?;
     let ports = available_ports(&dir.join("node.toml"), ports)?;
     let node = NodeProcess::new(id, &plan.program, dir, ports);
-    let Ports { signer, peers, ops } = ports;
     let tokens = match plan.tokens.contains(&id) {
         true => token::keystores(&node)?,
         false => String::new(),
     };
+    write(&node, plan.settings, &tokens)?;
+    match DataDir::create(&node.data_dir()) {
+        Ok(_) | Err(DataDirError::Exists { .. }) => Ok(node),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Writes the `node.toml` of a node. `settings` contains extra lines with dotted keys, and
+/// `keystores` contains extra `[[keystore]]` tables. Nodes in sibling directories share a password file.
+pub fn write(node: &NodeProcess, settings: &str, keystores: &str) -> Result<(), ExitError> {
+    let Ports { signer, peers, ops } = node.ports();
     let text = format!(
         "# `quorate dev` writes this file at every start. deploy/node.toml explains the settings.\n\
          data_dir = \"data\"\n\
          peers.listen = \"127.0.0.1:{peers}\"\n\
          signer.listen = \"127.0.0.1:{signer}\"\n\
          ops.listen = \"127.0.0.1:{ops}\"\n\
-         {}\n\n\
-         [[keystore]]\nbackend = \"file\"\npassword_file = \"../password\"\n{tokens}",
-        plan.settings
+         {settings}\n\n\
+         [[keystore]]\nbackend = \"file\"\npassword_file = \"../password\"\n{keystores}"
     );
-    disk::write_atomically(&node.config(), &[text.as_bytes()]).map_err(ExitError::failed)?;
-    match DataDir::create(&node.data_dir()) {
-        Ok(_) | Err(DataDirError::Exists { .. }) => Ok(node),
-        Err(error) => Err(error.into()),
-    }
+    disk::write_atomically(&node.config(), &[text.as_bytes()]).map_err(ExitError::failed)
 }
 
 /// Checks that a node can listen on its ports. The peers port of an existing node stays, because

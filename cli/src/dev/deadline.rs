@@ -6,7 +6,10 @@ use node::exit::ExitError;
 use tokio::time::{Instant, sleep};
 
 /// The pause between two checks of a condition.
-pub(super) const POLL: Duration = Duration::from_millis(5);
+const POLL: Duration = Duration::from_millis(5);
+
+/// The time limit for each step of starting a cluster. Steps take a second or two on an idle machine.
+pub(super) const STEP_MAX: Duration = Duration::from_secs(30);
 
 /// A point in time after which waiting is an error.
 #[derive(Clone, Copy, Debug)]

@@ -13,12 +13,22 @@ use node::config::PARENT_PID;
 use node::exit::ExitError;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::deadline::wait_for;
+use super::deadline::{STEP_MAX, wait_for};
 use super::file_error;
 use super::ports::Ports;
+use crate::local::AdminClient;
 
 /// How many lines of a node's log an error shows.
 const LOG_LINES_SHOWN: usize = 12;
+
+/// The outcome of [`NodeProcess::wait_for_or_exit`].
+#[derive(Debug)]
+pub enum Waited<T> {
+    /// The check succeeded with this result.
+    Found(T),
+    /// The node exited first.
+    Exited(ExitStatus),
+}
 
 /// A node that can be started, killed, paused and started again. Dropping it kills it.
 #[derive(Debug)]
@@ -84,6 +94,11 @@ impl NodeProcess {
         self.child.as_ref().map(Child::id)
     }
 
+    /// Creates a client for the node's admin socket.
+    pub fn admin(&self) -> Result<AdminClient, ExitError> {
+        AdminClient::new(&self.data_dir().join("admin.sock"), STEP_MAX)
+    }
+
     /// Runs a `quorate` command with the configuration of this node, and returns its output.
     pub async fn run(&self, arguments: &[&str]) -> Result<String, ExitError> {
         let output = tokio::process::Command::new(&self.program)
@@ -109,6 +124,13 @@ impl NodeProcess {
             output.status,
             error.trim()
         )))
+    }
+
+    /// Runs `quorate cluster bootstrap` on this node.
+    pub async fn bootstrap(&self, members: &[String]) -> Result<(), ExitError> {
+        let mut arguments = vec!["cluster", "bootstrap"];
+        arguments.extend(members.iter().map(String::as_str));
+        self.run(&arguments).await.map(drop)
     }
 
     /// Starts the node. The kernel kills it when the calling thread ends.
@@ -168,6 +190,40 @@ impl NodeProcess {
         .await
     }
 
+    /// Like [`wait_for`], but stops waiting as soon as the node exits.
+    pub async fn wait_for_or_exit<T, F>(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        check: impl Fn() -> F,
+    ) -> Result<Waited<T>, ExitError>
+    where
+        F: Future<Output = Result<T, String>>,
+    {
+        let check = &check;
+        wait_for(what, limit, || {
+            let ended = self.ended().map_err(|error| error.to_string());
+            async move {
+                match ended? {
+                    Some(status) => Ok(Waited::Exited(status)),
+                    None => check().await.map(Waited::Found),
+                }
+            }
+        })
+        .await
+    }
+
+    /// Waits for a step of the node's startup. Fails like [`Self::check_running`] if the node exits.
+    pub(super) async fn wait_for_step<T, F>(&mut self, what: &str, check: impl Fn() -> F) -> Result<T, ExitError>
+    where
+        F: Future<Output = Result<T, String>>,
+    {
+        match self.wait_for_or_exit(what, STEP_MAX, check).await? {
+            Waited::Found(found) => Ok(found),
+            Waited::Exited(status) => Err(self.unexpected_exit(status)),
+        }
+    }
+
     /// Checks that the node has not ended since it was started.
     ///
     /// # Errors
@@ -176,15 +232,19 @@ impl NodeProcess {
         let Some(status) = self.ended()? else {
             return Ok(());
         };
+        Err(self.unexpected_exit(status))
+    }
+
+    fn unexpected_exit(&self, status: ExitStatus) -> ExitError {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let shown = lines.len().saturating_sub(LOG_LINES_SHOWN);
-        Err(ExitError::failed(format!(
+        ExitError::failed(format!(
             "node {} ended with {status}; its log is {}:\n{}",
             self.id,
             self.log().display(),
             lines.get(shown..).unwrap_or_default().join("\n")
-        )))
+        ))
     }
 
     fn error(&self, error: &io::Error) -> ExitError {
