@@ -25,7 +25,6 @@ mod scenarios;
 pub(crate) mod stale;
 mod stop;
 pub(crate) mod test_keys;
-mod time_of_day;
 mod world;
 
 use std::env;

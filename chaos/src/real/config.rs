@@ -1,11 +1,9 @@
-//! Writes `node.toml` for the nodes.
+//! The settings that fault scenarios add to `node.toml`.
 
-use std::path::Path;
-
-use cli::dev::ports::Ports;
-use raft_store::disk;
+use cli::dev::process::NodeProcess;
 
 use super::error::ScenarioError;
+use super::machine::AUDIT;
 use super::test_keys::BAKER;
 
 /// Settings that a scenario adds to every `node.toml`.
@@ -13,29 +11,16 @@ use super::test_keys::BAKER;
 pub(crate) struct Settings {
     /// Whether the nodes write no audit file.
     pub(crate) without_audit: bool,
-    /// Lines before the first section.
-    pub(crate) top: Vec<String>,
-    /// Lines in the section `[times]`.
-    pub(crate) times: Vec<String>,
-    /// Whole sections.
-    pub(crate) sections: Vec<String>,
+    /// Extra lines with dotted keys, such as `times.heartbeat_ms = 50`.
+    pub(crate) lines: Vec<String>,
 }
 
-/// Writes the configuration of a node. All nodes share one password file.
-pub(crate) fn write(file: &Path, ports: Ports, settings: &Settings) -> Result<(), ScenarioError> {
-    let Ports { signer, peers, ops } = ports;
-    let lines = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect();
-    let (top, times, sections): (String, String, String) =
-        (lines(&settings.top), lines(&settings.times), lines(&settings.sections));
-    let audit = if settings.without_audit { "" } else { "audit_file = \"audit.jsonl\"\n" };
-    let text = format!(
-        "# Written by `quorate-chaos run`; deploy/node.toml explains each line.\n\
-         data_dir = \"data\"\n{audit}{top}\n\
-         [peers]\nlisten = \"127.0.0.1:{peers}\"\n\n\
-         [signer]\nlisten = \"127.0.0.1:{signer}\"\nbakers = [\"{BAKER}\"]\n\n\
-         [ops]\nlisten = \"127.0.0.1:{ops}\"\n\n\
-         [times]\n{times}\n{sections}\
-         [[keystore]]\nbackend = \"file\"\npassword_file = \"../password\"\n"
-    );
-    disk::write_atomically(file, &[text.as_bytes()]).map_err(ScenarioError::file(file))
+/// Writes the configuration of a node that only accepts requests from the test bakers.
+pub(crate) fn write(node: &NodeProcess, settings: &Settings) -> Result<(), ScenarioError> {
+    let mut lines = settings.lines.clone();
+    lines.push(format!("signer.bakers = [\"{BAKER}\"]"));
+    if !settings.without_audit {
+        lines.push(format!("audit_file = \"{AUDIT}\""));
+    }
+    Ok(cli::dev::config::write(node, &lines.join("\n"), "")?)
 }

@@ -99,10 +99,10 @@ impl ScenarioContext {
     pub(crate) fn connect(&mut self, requests: Requests) -> Result<(), ScenarioError> {
         let mut network = Network::create()?;
         for id in NODES {
-            network.connect(self.world_mut()?.machine_mut(id)?)?;
+            network.connect(self.world_mut()?, id)?;
         }
         let config = self.directory.join("haproxy.cfg");
-        network.balance(self.world()?.machines(), requests, &config)?;
+        network.balance(&self.world()?.machines(), requests, &config)?;
         self.network = Some(network);
         Ok(())
     }

@@ -95,13 +95,18 @@ pub(crate) struct ClonedNode {
 impl ClonedNode {
     /// Creates a node on a copy of `data`, which is not running. Its files are in `directory`, and
     /// `program` starts it.
-    pub(crate) fn of(machine: &Machine, data: &Path, directory: &Path, program: &Path) -> Result<Self, ScenarioError> {
+    pub(crate) fn of(
+        machine: Machine<'_>,
+        data: &Path,
+        directory: &Path,
+        program: &Path,
+    ) -> Result<Self, ScenarioError> {
         let free = Ports::plan(0, 1)?;
         let ports = free.first().copied();
         let ports = ports.ok_or_else(|| ScenarioError::step("no free ports"))?;
         disk::create_dir(directory).map_err(ScenarioError::file(directory))?;
         let process = NodeProcess::new(machine.id(), program, directory.to_owned(), ports);
-        config::write(&process.config(), ports, &Settings::default())?;
+        config::write(&process, &Settings::default())?;
         copy(data, &process.data_dir())?;
         Ok(Self { process, directory: directory.to_owned() })
     }

@@ -5,7 +5,6 @@ use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use cli::dev::deadline::wait_for;
-use cli::dev::ports::Ports;
 use cli::dev::process::NodeProcess;
 use lossyfs::{Control, Mount};
 use raft_store::disk;
@@ -24,37 +23,22 @@ pub(crate) enum DiskKind {
     Plain,
 }
 
-/// A machine. Dropping it ends its process and removes its disk.
-#[derive(Debug)]
-pub(crate) struct Machine {
-    // Dropped in this order: the process ends before its file system.
-    process: NodeProcess,
-    disk: Option<Mount>,
-    directory: PathBuf,
+/// A view of one node and its lossy disk, if it has one, for injecting faults.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Machine<'a> {
+    process: &'a NodeProcess,
+    disk: Option<&'a Mount>,
 }
 
 /// The name of the audit file. It is not on the lossy disk, so that a power cut keeps it.
-const AUDIT: &str = "audit.jsonl";
+pub(super) const AUDIT: &str = "audit.jsonl";
 
 /// How long a thread may stay in the kernel after SIGSTOP, for example in an fsync.
 const PAUSE_LIMIT: Duration = Duration::from_secs(30);
 
-impl Machine {
-    /// Creates a machine with an empty disk, whose process is not running.
-    pub(crate) fn make(
-        id: u64,
-        program: &Path,
-        directory: PathBuf,
-        ports: Ports,
-        disk_kind: DiskKind,
-    ) -> Result<Self, ScenarioError> {
-        let process = NodeProcess::new(id, program, directory.clone(), ports);
-        disk::create_dir(&directory).map_err(ScenarioError::file(&directory))?;
-        let disk = match disk_kind {
-            DiskKind::Plain => None,
-            DiskKind::Lossy => Some(mount(id, &process.data_dir())?),
-        };
-        Ok(Self { process, disk, directory })
+impl<'a> Machine<'a> {
+    pub(super) const fn new(process: &'a NodeProcess, disk: Option<&'a Mount>) -> Self {
+        Self { process, disk }
     }
 
     /// Returns the ID of its node.
@@ -63,35 +47,24 @@ impl Machine {
     }
 
     /// Returns its process.
-    pub(crate) const fn process(&self) -> &NodeProcess {
-        &self.process
-    }
-
-    /// Returns its process, to end or change it.
-    pub(crate) const fn process_mut(&mut self) -> &mut NodeProcess {
-        &mut self.process
+    pub(crate) const fn process(&self) -> &'a NodeProcess {
+        self.process
     }
 
     /// Returns its directory, with the configuration, log, audit file and data directory.
-    pub(crate) fn directory(&self) -> &Path {
-        &self.directory
+    pub(crate) fn directory(&self) -> &'a Path {
+        &self.process.dir
     }
 
     /// Returns its audit file.
     pub(crate) fn audit(&self) -> PathBuf {
-        self.directory.join(AUDIT)
+        self.process.dir.join(AUDIT)
     }
 
     /// Returns its lossy disk.
     pub(crate) fn disk(&self) -> Result<Control, ScenarioError> {
-        let disk = self.disk.as_ref().map(Mount::control);
+        let disk = self.disk.map(Mount::control);
         disk.ok_or_else(|| self.broken("this scenario gave it no lossy disk"))
-    }
-
-    /// Starts its process. Call it on the main thread: the process ends with that thread.
-    pub(crate) fn start(&mut self) -> Result<(), ScenarioError> {
-        seal(&self.audit())?;
-        Ok(self.process.start()?)
     }
 
     /// Pauses its process with SIGSTOP, and waits until every thread has left the kernel and stands still.
@@ -136,14 +109,15 @@ impl Machine {
     }
 }
 
-fn mount(node: u64, at: &Path) -> Result<Mount, ScenarioError> {
+/// Mounts an empty lossy disk.
+pub(super) fn mount(node: u64, at: &Path) -> Result<Mount, ScenarioError> {
     disk::create_dir(at).map_err(ScenarioError::file(at))?;
     Mount::start(at, lossyfs::Options::strict()).map_err(|error| ScenarioError::Disk { node, what: error.to_string() })
 }
 
 /// Removes an incomplete last line of an audit file. The process was killed before it did what the
 /// line says.
-fn seal(file: &Path) -> Result<(), ScenarioError> {
+pub(super) fn seal(file: &Path) -> Result<(), ScenarioError> {
     let opened = OpenOptions::new().read(true).write(true).open(file);
     let mut audit = match opened {
         Ok(audit) => audit,

@@ -23,7 +23,7 @@ use super::cables::{Cables, Conditions};
 use super::error::ScenarioError;
 use super::machine::Machine;
 use super::scenario::Need;
-use super::world::NODES;
+use super::world::{NODES, World};
 
 /// What the machine must have for a network of machines with lossy disks.
 pub(crate) const WITH_DISKS: &[Need] = &[
@@ -87,12 +87,13 @@ impl Network {
     }
 
     /// Moves a node that is not running into its namespace.
-    pub(crate) fn connect(&self, machine: &mut Machine) -> Result<(), ScenarioError> {
-        let (id, config) = (machine.id(), machine.process().config());
+    pub(crate) fn connect(&self, world: &mut World, id: u64) -> Result<(), ScenarioError> {
+        let machine = world.machine(id)?;
+        let config = machine.process().config();
         let text = fs::read_to_string(&config).map_err(ScenarioError::file(&config))?;
         let text = text
             .replace("127.0.0.1", &format!("10.0.0.{id}"))
-            .replace("[signer]\n", "[signer]\nallow_plain_http = \"anyone\"\n");
+            .replace("signer.listen", "signer.allow_plain_http = \"anyone\"\nsigner.listen");
         disk::write_atomically(&config, &[text.as_bytes()]).map_err(ScenarioError::file(&config))?;
 
         let program = machine.directory().join("quorate");
@@ -104,8 +105,8 @@ impl Network {
         disk::write_atomically(&program, &[script.as_bytes()])
             .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
             .map_err(ScenarioError::file(&program))?;
-        machine.process_mut().program = program;
         self.conditions().disks.extend(machine.disk().map(|disk| (id, disk)));
+        world.process_mut(id)?.program = program;
         Ok(())
     }
 
@@ -114,7 +115,7 @@ impl Network {
     /// same URLs as in other scenarios.
     pub(crate) fn balance(
         &mut self,
-        machines: &[Machine],
+        machines: &[Machine<'_>],
         requests: Requests,
         file: &Path,
     ) -> Result<(), ScenarioError> {

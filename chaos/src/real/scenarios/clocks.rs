@@ -6,8 +6,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use chrono::DateTime;
 use cli::dev::deadline::wait_for;
 use raft_store::disk;
+use raft_store::replica::system_clock;
 use serde::Deserialize;
 
 use crate::real::config::Settings;
@@ -15,7 +17,6 @@ use crate::real::context::ScenarioContext;
 use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
-use crate::real::time_of_day;
 use crate::real::world::{NODES, PATIENCE};
 use node::run::audit::monotonic_us;
 
@@ -85,7 +86,7 @@ async fn with_clocks(context: &mut ScenarioContext) -> Result<(), ScenarioError>
     for node in NODES {
         set(context, node, RIGHT)?;
         let file = file(context.world()?.machine(node)?.directory());
-        let process = context.world_mut()?.machine_mut(node)?.process_mut();
+        let process = context.world_mut()?.process_mut(node)?;
         process.env("LD_PRELOAD", LIBRARY);
         process.env("FAKETIME_TIMESTAMP_FILE", file.to_string_lossy());
         // Read the file again each time, so that the clock can jump while the node is running.
@@ -136,7 +137,31 @@ fn off_s(audit: &Path, since_us: u64) -> Option<i64> {
     let last: Written = serde_json::from_str(whole.lines().next_back()?).ok()?;
     let ago_us = monotonic_us().checked_sub(last.at_us)?;
     let ago_s = i64::try_from(ago_us / 1_000_000).ok()?;
-    let said = time_of_day::seconds(&last.time)?;
-    let right = time_of_day::now()?.checked_sub(ago_s)?;
+    let said = unix_seconds(&last.time)?;
+    let right = system_clock()().as_secs().cast_signed().checked_sub(ago_s)?;
     (last.at_us > since_us).then(|| said.saturating_sub(right))
+}
+
+fn unix_seconds(rfc3339: &str) -> Option<i64> {
+    DateTime::parse_from_rfc3339(rfc3339).ok().map(|time| time.timestamp())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_parsed_as_seconds() {
+        for (text, expected) in [
+            ("1970-01-01T00:00:00Z", 0),
+            ("2000-02-29T12:00:00Z", 951_825_600),
+            ("2024-12-31T23:59:59.999999Z", 1_735_689_599),
+            ("2026-11-21T11:00:00.5Z", 1_795_258_800),
+        ] {
+            assert_eq!(unix_seconds(text), Some(expected), "{text}");
+        }
+        for wrong in ["", "2026-11-21", "2026-11-21T11:00Z", "now"] {
+            assert_eq!(unix_seconds(wrong), None, "{wrong}");
+        }
+    }
 }

@@ -177,7 +177,7 @@ async fn cloned(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
         let last_line = cloned.last_log_line();
         proof.push(format!("{round}, it exited with {code}: {last_line}"));
         copies::forget_rejection(&copy, &cloned.data_dir())?;
-        context.world_mut()?.machine_mut(node)?.process_mut().check_running()?;
+        context.world_mut()?.process_mut(node)?.check_running()?;
         context.wait_for_signatures(3).await?;
     }
     // Without the original, only the copy has this key, but it lacks committed entries.

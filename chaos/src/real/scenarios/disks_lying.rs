@@ -1,11 +1,10 @@
 //! Disks whose fsync succeeds but stores nothing. Quorate survives one of them, but not two.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use checker::history::Event;
-use cli::dev::deadline::Deadline;
 use cli::dev::message::consensus;
+use cli::dev::process::Waited;
 use lossyfs::Survival;
 use tezos::{Kind, Level, LevelRound, Round};
 
@@ -16,7 +15,7 @@ use crate::real::error::ScenarioError;
 use crate::real::machine::DiskKind;
 use crate::real::scenario::{LIMIT, Need, Scenario};
 use crate::real::test_keys::{CHAIN, FIRST_LEVEL, TestKey};
-use crate::real::world::{NODES, PATIENCE};
+use crate::real::world::NODES;
 use node::run::audit::monotonic_us;
 
 pub(crate) const ALL: &[Scenario] = &[
@@ -72,16 +71,13 @@ async fn one(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 /// Waits until a node answers, or stops because its peers have noticed the loss. Both are right, and
 /// either may come first.
 async fn answers_or_is_rejected(context: &mut ScenarioContext, node: u64) -> Result<(), ScenarioError> {
-    let (world, deadline) = (context.world_mut()?, Deadline::after(PATIENCE));
-    while let Err(silent) = world.status(node).await {
-        match world.ended(node, Duration::from_millis(10)).await {
-            Ok(Some(REJECTED)) => break,
-            Ok(code) => return Err(ScenarioError::step(format!("node {node} ended: {code:?}"))),
-            Err(_) if deadline.passed() => return Err(silent),
-            Err(_still_runs) => {}
-        }
+    let Waited::Exited(status) = context.world_mut()?.status_or_exit(node, |_status| true).await? else {
+        return Ok(());
+    };
+    match status.code() {
+        Some(REJECTED) => Ok(()),
+        code => Err(ScenarioError::step(format!("node {node} ended: {code:?}"))),
     }
-    Ok(())
 }
 
 async fn two(context: &mut ScenarioContext) -> Result<(), ScenarioError> {

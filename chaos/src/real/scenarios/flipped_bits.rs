@@ -7,11 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use checker::history::HighWatermark;
-use cli::dev::deadline::Deadline;
-use cli::local::AdminClient;
+use cli::dev::process::Waited;
 use raft_store::disk;
 use rand::RngExt as _;
 use rustix::process::Signal;
@@ -36,9 +34,6 @@ pub(crate) const ALL: &[Scenario] = &[Scenario {
 }];
 
 const NAME: &str = "flipped bits in every file";
-
-/// The pause between two checks of a copy.
-const POLL: Duration = Duration::from_millis(10);
 
 /// How many copies run at the same time.
 const AT_ONCE: usize = 4;
@@ -191,24 +186,20 @@ impl Outcome {
 
     /// Waits until the node exits or reports its watermarks.
     async fn wait(cloned: &mut ClonedNode) -> Result<Self, ScenarioError> {
-        let socket = cloned.data_dir().join("admin.sock");
-        let admin = AdminClient::new(&socket, PATIENCE).map_err(|error| ScenarioError::step(error.to_string()))?;
-        let deadline = Deadline::after(PATIENCE);
-        loop {
-            if let Some(status) = cloned.process_mut().ended()? {
-                return match status.code() {
-                    Some(code) if REFUSALS.contains(&code) || code == REPAIRABLE => Ok(Self::Refused(code)),
-                    _ => Err(ScenarioError::step(format!("it ended with {status}: {}", cloned.last_log_line()))),
-                };
+        let process = cloned.process_mut();
+        let admin = process.admin()?;
+        let check = || async { admin.keys().await.map_err(|error| error.to_string()) };
+
+        match process.wait_for_or_exit("the copy to answer or exit", PATIENCE, check).await {
+            Ok(Waited::Found(report)) => {
+                process.kill()?;
+                Ok(Self::Up(audit::watermarks(&report.keys)))
             }
-            if let Ok(report) = admin.keys().await {
-                cloned.process_mut().kill()?;
-                return Ok(Self::Up(audit::watermarks(&report.keys)));
-            }
-            if deadline.passed() {
-                return Err(ScenarioError::step(format!("it neither ends nor answers: {}", cloned.last_log_line())));
-            }
-            tokio::time::sleep(POLL).await;
+            Ok(Waited::Exited(status)) => match status.code() {
+                Some(code) if REFUSALS.contains(&code) || code == REPAIRABLE => Ok(Self::Refused(code)),
+                _ => Err(ScenarioError::step(format!("it ended with {status}: {}", cloned.last_log_line()))),
+            },
+            Err(error) => Err(ScenarioError::step(format!("{error}: {}", cloned.last_log_line()))),
         }
     }
 

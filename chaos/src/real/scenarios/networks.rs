@@ -110,7 +110,7 @@ async fn far(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
 async fn connected_cluster(context: &mut ScenarioContext, round_trip_ms: u64) -> Result<(), ScenarioError> {
     let settings = Settings {
         // Each cut needs a transfer.
-        times: vec!["transfer_interval_ms = 1000".to_owned()],
+        lines: vec!["times.transfer_interval_ms = 1000".to_owned()],
         ..Settings::default()
     };
     context.machines(DiskKind::Plain, &settings)?;

@@ -99,7 +99,7 @@ const NAME: &str = "power cut during a snapshot";
 
 async fn during_a_snapshot(context: &mut ScenarioContext) -> Result<(), ScenarioError> {
     let settings =
-        Settings { sections: vec![format!("[snapshots]\nevery_entries = {SNAPSHOT_EVERY}\n")], ..Settings::default() };
+        Settings { lines: vec![format!("snapshots.every_entries = {SNAPSHOT_EVERY}")], ..Settings::default() };
     context.cluster_with_power(&settings).await?;
     for survival in [Survival::Drop, Survival::Torn, Survival::Prefix, Survival::Random] {
         let node = *NODES.get(context.random.random_range(0..NODES.len())).unwrap_or(&1);
@@ -119,6 +119,7 @@ async fn wait_for_a_snapshot(context: &ScenarioContext, node: u64) -> Result<(),
     let machine = context.world()?.machine(node)?;
     let staged = disk::staged(&machine.process().data_dir().join("snapshot"));
     machine.disk()?.slow(Slow::Fixed(SLOW));
+    // The staged file is short-lived, so this polls more often than `wait_for`.
     let deadline = Deadline::after(PATIENCE);
     while !staged.exists() {
         if deadline.passed() {

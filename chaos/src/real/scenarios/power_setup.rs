@@ -119,23 +119,23 @@ async fn during_form(context: &mut ScenarioContext) -> Result<(), ScenarioError>
         let world = context.world_mut()?;
         world.init().await?;
         world.start(&NODES)?;
-        let lines = world.lines().await?;
+        let members = world.members().await?;
         let struck = context.one_of(&NODES)?;
         let n = context.random.random_range(1..9);
         let fsync = if round % 2 == 0 { Fsync::Before(n) } else { Fsync::After(n) };
         arm_power_cut(&context.world()?.machine(struck)?.disk()?, fsync);
         for id in NODES {
             // This may fail on the node that loses power, and on the others without a leader.
-            drop(context.world()?.bootstrap_on(id, &lines).await);
+            drop(context.world()?.machine(id)?.process().bootstrap(&members).await);
         }
         let machine = context.world()?.machine(struck)?;
         machine.wait_frozen("power cut during bootstrap", PATIENCE).await?;
         let cut = context.kill_after_cut("power cut during bootstrap", &[struck], monotonic_us())?;
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
-        context.world_mut()?.lines().await?;
+        context.world_mut()?.members().await?;
         for id in NODES {
-            context.world()?.bootstrap_on(id, &lines).await?;
+            context.world()?.machine(id)?.process().bootstrap(&members).await?;
         }
         context.world()?.leader().await?;
     }
@@ -163,7 +163,7 @@ async fn during_enroll(context: &mut ScenarioContext) -> Result<(), ScenarioErro
         let cut = context.kill_after_cut("power cut during enroll", &[leader], monotonic_us())?;
         let survival = context.draw_survival();
         context.restore_power(cut, survival)?;
-        context.world_mut()?.lines().await?;
+        context.world_mut()?.members().await?;
         context.world()?.leader().await?;
         let again = context.world()?.enroll(leader, std::slice::from_ref(key)).await;
         enrolled_once(context, key, leader, &first, &again).await?;

@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use cli::dev::deadline::{Deadline, wait_for};
+use cli::dev::deadline::wait_for;
+use cli::dev::process::Waited;
 
 use crate::real::context::ScenarioContext;
 use crate::real::copies;
@@ -172,21 +173,12 @@ async fn guard_is_written(context: &ScenarioContext, node: u64) -> Result<(), Sc
 
 /// Returns the exit code of a node that was just started; `None` if it joins the cluster.
 async fn refuses(context: &mut ScenarioContext, node: u64) -> Result<Option<i32>, ScenarioError> {
-    let deadline = Deadline::after(PATIENCE);
-    loop {
-        match context.world_mut()?.ended(node, Duration::ZERO).await {
-            Ok(code @ Some(65 | 66)) => return Ok(code),
-            Ok(other) => {
-                return Err(ScenarioError::step(format!("node {node} ended with {other:?}")));
-            }
-            Err(_still_runs) => {}
-        }
-        match context.world()?.status(node).await {
-            Ok(status) if status.leader.is_some() => return Ok(None),
-            Ok(_) | Err(_) if deadline.passed() => {
-                return Err(ScenarioError::step(format!("node {node} neither ends nor joins")));
-            }
-            Ok(_) | Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
-        }
+    let waited = context.world_mut()?.status_or_exit(node, |status| status.leader.is_some()).await?;
+    let Waited::Exited(status) = waited else {
+        return Ok(None);
+    };
+    match status.code() {
+        code @ Some(65 | 66) => Ok(code),
+        other => Err(ScenarioError::step(format!("node {node} ended with {other:?}"))),
     }
 }
