@@ -36,7 +36,7 @@ impl Drain {
     }
 
     /// Sets whether the signer API has requests in progress.
-    pub fn set_in_progress(&self, in_progress: bool) {
+    pub(super) fn set_in_progress(&self, in_progress: bool) {
         self.in_progress.send_replace(in_progress);
     }
 

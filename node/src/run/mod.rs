@@ -62,7 +62,7 @@ use late_keys::LateKeys;
 pub use process::Signals;
 use process::{allow_open_files, catch_hangup, reopen_audit};
 pub use process::{die_with_parent, harden};
-use signing::Signing;
+pub use signing::Signing;
 use waiting::retry;
 
 /// How long the remaining tasks may take to end after a drain.
@@ -190,8 +190,8 @@ async fn run(
             tracing::error!(%error, "the admin socket failed");
         }
     });
-    let signing = Signing { cluster: cluster.clone(), keyring, config, tls, metrics, monitor, head };
-    tasks.spawn(signing.serve(listeners.signer, drain.clone()));
+    let signing = Signing { cluster: cluster.clone(), keyring, api: config.signer, times: config.times, metrics, head };
+    tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
     tasks.spawn(reopening);
 
     let (reason, left) = tokio::select! {

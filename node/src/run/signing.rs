@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use raft_store::replica::Replica;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use super::drain::Drain;
 use crate::api::SignerService;
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::{SignerApi, Times};
 use crate::http;
 use crate::keys::Keyring;
 use crate::metrics::Metrics;
@@ -17,39 +18,53 @@ use crate::ops::health::{ClusterMetrics, Monitor};
 use crate::sign::SignPath;
 use crate::sign::chain_head::ChainHead;
 
-/// What the signer API needs.
-pub(super) struct Signing {
-    pub(super) cluster: Cluster,
-    pub(super) keyring: Arc<Keyring>,
-    pub(super) config: Config,
-    pub(super) tls: Option<TlsAcceptor>,
-    pub(super) metrics: Arc<Metrics>,
-    pub(super) monitor: Monitor,
-    pub(super) head: ChainHead,
+/// The signing side of a node, shared by `quorate node` and the simulator.
+#[derive(Debug)]
+pub struct Signing {
+    /// The cluster that must agree to each signature.
+    pub cluster: Cluster,
+    /// The keys that this node can sign with.
+    pub keyring: Arc<Keyring>,
+    /// The `[signer]` settings.
+    pub api: SignerApi,
+    /// The `[times]` settings.
+    pub times: Times,
+    /// Where requests are counted.
+    pub metrics: Arc<Metrics>,
+    /// The chain head that requested levels are checked against.
+    pub head: ChainHead,
 }
 
 impl Signing {
-    /// Handles the requests of bakers and peers until the drain stops it.
-    pub(super) async fn serve(self, listener: TcpListener, drain: Drain) {
+    /// Waits until this node is in a cluster, then serves the signer API on `listener`.
+    pub(super) async fn serve(self, listener: TcpListener, tls: Option<TlsAcceptor>, monitor: Monitor, drain: Drain) {
         let replica = reject_until_in_cluster(&listener, &self.cluster).await;
-        let cluster_metrics = ClusterMetrics::new(replica.clone(), self.monitor);
-        self.metrics.register_collector(cluster_metrics);
-        let api = self.config.signer;
-        let limits = api.limits.clone();
-        let path = SignPath::new(
-            self.cluster,
-            replica,
-            self.keyring,
-            &self.config.times,
-            &limits,
-            Arc::clone(&self.metrics),
-            self.head,
-        );
-        let service = SignerService::new(Arc::clone(&path), api, self.metrics);
+        self.metrics.register_collector(ClusterMetrics::new(replica.clone(), monitor));
+
+        let limits = self.api.limits.clone();
+        self.run(replica, &drain, |service, stop| http::serve(listener, tls, limits, service, stop)).await;
+    }
+
+    /// Handles the requests of bakers and peers until the drain stops it.
+    ///
+    /// `serve` delivers the bakers' requests to the service, and must return once the watched value
+    /// becomes true.
+    pub async fn run<F>(
+        self,
+        replica: Replica,
+        drain: &Drain,
+        serve: impl FnOnce(Arc<SignerService>, watch::Receiver<bool>) -> F,
+    ) where
+        F: Future<Output = ()>,
+    {
+        let Self { cluster, keyring, api, times, metrics, head } = self;
+        let path = SignPath::new(cluster, replica, keyring, &times, &api.limits, Arc::clone(&metrics), head);
+        let service = SignerService::new(Arc::clone(&path), api, metrics);
         let mut in_progress = path.admission().in_progress();
+
         drain.set_in_progress(true);
-        http::serve(listener, self.tls, limits, service, drain.stop_signing()).await;
-        // Forwarded requests do not come through this listener, so they may still be in progress.
+        serve(service, drain.stop_signing()).await;
+        // Forwarded requests don't go through `serve`, so they may still be in progress.
         drop(in_progress.wait_for(|count| *count == 0).await);
         drain.set_in_progress(false);
     }

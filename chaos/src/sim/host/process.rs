@@ -3,13 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::api::SignerService;
 use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
-use node::metrics::Metrics;
-use node::run::{Drain, watch_capabilities};
-use node::sign::SignPath;
+use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::chain_head::ChainHead;
 use node::witness::Witness;
 use raft_store::audit::AuditSink;
@@ -92,17 +89,23 @@ pub(super) async fn sign(running: Running, keyring: Arc<Keyring>) {
             return;
         }
     };
-    let (api, metrics) = (SignerApi::default(), Arc::new(Metrics::default()));
-    let counted = Arc::clone(&metrics);
-    let head = ChainHead::default();
-    let path = SignPath::new(cluster, replica, keyring, &times, &api.limits, counted, head);
-    let mut in_progress = path.admission().in_progress();
-    signer.set(SignerService::new(path, api, metrics)).ok();
-    drain.set_in_progress(true);
-    let mut stop = drain.stop_signing();
-    stop.wait_for(|stop| *stop).await.ok();
-    in_progress.wait_for(|count| *count == 0).await.ok();
-    drain.set_in_progress(false);
+
+    let signing = Signing {
+        cluster,
+        keyring,
+        api: SignerApi::default(),
+        times,
+        metrics: Arc::default(),
+        head: ChainHead::default(),
+    };
+    // Simulated bakers call the service directly, so there is no listener.
+    let serve = |service, mut stop: watch::Receiver<bool>| {
+        signer.set(service).ok();
+        async move {
+            stop.wait_for(|stop| *stop).await.ok();
+        }
+    };
+    signing.run(replica, &drain, serve).await;
 }
 
 /// Looks for another signer, as `quorate node` does with an octez-node.
