@@ -18,9 +18,11 @@ use rules::state::State;
 use serde_bytes::ByteBuf;
 use tezos::Kind;
 
-use crate::history::{self, Step};
+use crate::requests::steps::{Step, step};
 use crate::requests::{CHAIN, block, enrollment, hash, import, level_round, message, signature};
 
+mod baker_rows;
+mod lost_cluster_rows;
 mod snapshots;
 mod stored_rows;
 
@@ -105,7 +107,7 @@ proptest! {
     /// lost connections and snapshots.
     #[test]
     fn every_replica_has_the_state_that_follows_from_the_log(
-        steps in prop::collection::vec((history::step(), turn()), 1..60),
+        steps in prop::collection::vec((step(), turn()), 1..60),
     ) {
         let first = Entry { log_id: at(0), payload: EntryPayload::Blank };
         let mut log = vec![first, entry(1, enroll(enrollment()))];

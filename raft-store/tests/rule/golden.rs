@@ -10,9 +10,9 @@ use rules::member::{Fingerprint, Member};
 use rules::state::{Chains, KeyRole, SignatureMode};
 use tezos::{Ballot, Kind, Level, OperationName};
 
-use crate::requests::{
-    CHAIN, block, enrollment, hash, import, key, level, level_round, lost_cluster, message, signature,
-};
+use crate::requests::bakers::baker;
+use crate::requests::lost_clusters::lost_cluster;
+use crate::requests::{CHAIN, block, enrollment, hash, import, key, level, level_round, message, signature};
 
 fn one_of_each() -> Vec<(&'static str, Action)> {
     let (key_hash, generation) = (hash(), 300);
@@ -70,7 +70,7 @@ fn one_of_each() -> Vec<(&'static str, Action)> {
                 signed: vec![(key_hash, CHAIN, level(9))],
             }),
         ),
-        ("advance for", Action::AdvanceFor { baker: crate::bakers::baker('A').hash(), advance }),
+        ("advance for", Action::AdvanceFor { baker: baker('A').hash(), advance }),
     ]
 }
 

@@ -1,24 +1,16 @@
-//! Tests the signing rule through its public functions: requests, operator commands and the
-//! replicated state.
+//! Tests how commands and the replicated state are encoded, applied and stored. The signing rules
+//! themselves are tested in the `rules` crate.
 #![expect(
     clippy::arithmetic_side_effects,
     clippy::indexing_slicing,
     clippy::panic,
     clippy::unwrap_used,
-    clippy::wildcard_enum_match_arm,
     clippy::expect_used,
-    reason = "a test fails by panicking, and a table is read from top to bottom"
+    reason = "a test fails by panicking"
 )]
 
 mod agreed;
-mod bakers;
-mod first_levels;
 mod golden;
-mod history;
-mod lost_clusters;
-mod nodes;
-mod operators;
-mod policy;
+#[expect(dead_code, reason = "only the tests of `rules` use all of these fixtures")]
+#[path = "../../../rules/tests/rules/requests/mod.rs"]
 mod requests;
-mod rises;
-mod table;

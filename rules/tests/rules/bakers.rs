@@ -1,43 +1,17 @@
 //! Several bakers on one key.
 
 use proptest::prelude::*;
-use rules::command::{Action, Advance, ApplyOutcome, Edit, OperatorCommand, Record, Refusal};
-use tezos::{Kind, PublicKey};
+use rules::command::{Action, ApplyOutcome, OperatorCommand, Record, Refusal};
+use tezos::Kind;
 
-use crate::agreed::{install, rows, snapshot, with};
-use crate::requests::{Agreed, block, enrollment, hash, level_round, message, signature};
-
-/// Returns a request key: one of `bootstrap2` to `bootstrap4` of every Tezos sandbox.
-pub(crate) fn baker(name: char) -> PublicKey {
-    let text = match name {
-        'A' => "edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9",
-        'B' => "edpkuTXkJDGcFd5nh6VvMz8phXxU3Bi7h6hqgywNFi1vZTfQNnS1RV",
-        _ => "edpkuFrRoDSEbJYgxRtLx2ps82UdaYc1WwfS9sE11yhauZt5DgCHbU",
-    };
-    text.parse().unwrap()
-}
-
-fn authorize(names: &str) -> Edit {
-    Edit { authorized_keys: Some(names.chars().map(baker).collect()), ..Edit::default() }
-}
+use crate::requests::bakers::{authorize, baker, request};
+use crate::requests::{Agreed, enrollment, hash, signature};
 
 fn cluster(names: &str) -> Agreed {
     let mut agreed = Agreed::with(enrollment());
     agreed.command(OperatorCommand::Format { format: 3 });
     agreed.edit(authorize(names));
     agreed
-}
-
-/// Reads `A pre 1.0 X`: a baker, or `-` for none, a kind, a level and round, and a payload.
-fn request(text: &str) -> Action {
-    let [name, kind, level, round, payload] = Vec::from_iter(text.split([' ', '.']))[..] else { panic!("{text}") };
-    let kind = *Kind::ALL.iter().find(|it| it.name().starts_with(kind)).unwrap();
-    let at = level_round(level.parse().unwrap(), round.parse().unwrap());
-    let advance = Advance { kind, ..block(at, message(payload.as_bytes()[0])) };
-    match name.parse().unwrap() {
-        '-' => Action::Advance(advance),
-        name => Action::AdvanceFor { baker: baker(name).hash(), advance },
-    }
 }
 
 /// Plays steps for a key with the bakers A and B, with and without recorded signatures. A refusal follows a colon.
@@ -136,30 +110,6 @@ fn format_2_keeps_its_rule_and_its_rows_r36() {
     let refusal = Refusal::FormatNotAgreed { format: 3, agreed: 2 };
     assert_eq!(agreed.action(request("A att 2.0 X")), ApplyOutcome::Refused(refusal));
     assert!(agreed.state.keys[&hash()].bakers.is_empty());
-}
-
-#[test]
-fn a_snapshot_keeps_the_bakers_in_the_same_bytes_r34() {
-    let machine = |steps: &[&str]| {
-        let commands = [
-            OperatorCommand::Format { format: 3 },
-            OperatorCommand::Enroll(Box::new(enrollment())),
-            OperatorCommand::Edit { key: hash(), generation: 1, edit: Box::new(authorize("AB")) },
-        ];
-        with(commands.map(Action::Command).into_iter().chain(steps.iter().copied().map(request)).collect()).1
-    };
-    let mut both = machine(&["A att 1.0 X", "B att 1.0 X", "B pre 1.1 Y"]);
-    let ((meta, bytes), mut new) = (snapshot(&mut both), with(Vec::new()).1);
-    install(&mut new, &meta, &bytes).unwrap();
-    assert_eq!(*new.reader().state(), *both.reader().state());
-    assert_eq!(new.reader().state().hash_at(6).unwrap(), both.reader().state().hash_at(6).unwrap());
-
-    let found = rows(&mut both).into_iter().filter(|(name, _)| name[0] == b'r');
-    let found = Vec::from_iter(found.map(|(name, value)| format!("{}: {}\n", hex::encode(name), hex::encode(value))));
-    assert_eq!(found.concat(), include_str!("golden_bakers.txt"));
-
-    let (meta, bytes) = snapshot(&mut machine(&["A att 1.0 X"]));
-    assert!(install(&mut both, &meta, &bytes).unwrap_err().to_string().contains("has forgotten what baker"));
 }
 
 proptest! {

@@ -1,13 +1,16 @@
-//! Short ways to write the requests of these tests.
+//! Builds requests, commands and expected outcomes. The tests in `raft-store/tests/rule` include this module too.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod bakers;
+pub(crate) mod lost_clusters;
+pub(crate) mod steps;
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use rules::command::{
     Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, PermitRequest, PermitSubject,
     Proposal, Record, Refusal,
 };
-use rules::lost_cluster::{LostCluster, LostNode};
-use rules::member::{Fingerprint, Member};
 use rules::state::{Chains, HighWatermark, KeyRole, Policy, SignatureMode, State, WatermarkState};
 use tezos::{ChainId, Curve, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, SecretKey, Signature};
 
@@ -17,7 +20,10 @@ pub(crate) const MOST: u32 = 2_147_483_647;
 
 /// The key `bootstrap1` of every Tezos sandbox.
 pub(crate) fn key() -> PublicKey {
-    "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav".parse().unwrap()
+    // Parsing validates the curve point, which is too slow to repeat for every request.
+    static KEY: LazyLock<PublicKey> =
+        LazyLock::new(|| "edpkuBknW28nW72KG6RoHtYW7p12T6GKc7nAbwYX5m8Wd9sDVC9yav".parse().unwrap());
+    KEY.clone()
 }
 
 pub(crate) fn hash() -> PublicKeyHash {
@@ -77,16 +83,6 @@ pub(crate) fn import(level: u32, round: Option<u32>) -> ImportedWatermark {
         kind: None,
         level: self::level(level),
         round: round.map(|round| Round::new(round).unwrap()),
-    }
-}
-
-/// Returns a lost cluster of one node, whose order was signed.
-pub(crate) fn lost_cluster() -> LostCluster {
-    let member = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([1; 32]) };
-    let stopped = false;
-    LostCluster {
-        nodes: BTreeMap::from([(1, LostNode { member, stopped })]),
-        orders: BTreeMap::from([(hash(), signature(6))]),
     }
 }
 

@@ -1,30 +1,13 @@
 //! Tests what a cluster remembers of one that it has replaced (R39).
 
 use proptest::prelude::*;
-use rules::command::{Action, ApplyOutcome, OperatorCommand, Refusal};
-use rules::lost_cluster::{LostCluster, LostNode, ORDERS_MAX, StopOrder};
+use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
+use rules::lost_cluster::{LostCluster, ORDERS_MAX, StopOrder};
 use rules::policy::{PolicyDecision, StopRequest, allow_stop_order};
 use tezos::{Curve, SecretKey};
 
-use crate::agreed::{install, snapshot, with};
-use crate::requests::{Agreed, CHAIN, OTHER_CHAIN, enrollment, granted, hash, level, lost_cluster, signature};
-
-const ID: [u8; 16] = [7; 16];
-
-fn remember(add: LostCluster) -> OperatorCommand {
-    let add = Box::new(add);
-    let signed = Vec::new();
-    OperatorCommand::LostCluster { id: ID, add, signed }
-}
-
-/// Returns what one of several nodes knows.
-fn knows(node: u64, stopped: bool, order: u8) -> LostCluster {
-    let mut known = lost_cluster();
-    let (_, LostNode { member, .. }) = known.nodes.pop_first().unwrap();
-    known.nodes.insert(node, LostNode { member, stopped });
-    known.orders.insert(hash(), signature(order));
-    known
-}
+use crate::requests::lost_clusters::{ID, knows, lost_cluster, remember};
+use crate::requests::{Agreed, CHAIN, OTHER_CHAIN, enrollment, granted, hash, level};
 
 #[test]
 fn a_lost_cluster_needs_format_2_r36() {
@@ -119,34 +102,3 @@ fn a_lost_cluster_has_few_orders() {
     agreed.command(remember(known));
     assert_eq!(agreed.state.lost_clusters[&ID].orders.len(), ORDERS_MAX);
 }
-
-/// R34: the row of a lost cluster keeps its bytes, and a snapshot has it.
-#[test]
-fn a_snapshot_keeps_what_is_known_of_a_lost_cluster() {
-    let actions = |lost| {
-        let format = Action::Command(OperatorCommand::Format { format: 2 });
-        vec![format, Action::Command(remember(lost))]
-    };
-    let (_, mut machine) = with(actions(lost_cluster()));
-    let (meta, bytes) = snapshot(&mut machine);
-    let rows = crate::agreed::rows(&mut machine);
-    let name = [b"l".as_slice(), &ID].concat();
-    let (_, row) = rows.into_iter().find(|(key, _)| *key == name).unwrap();
-    assert_eq!(hex::encode(row), ROW);
-
-    let (_, mut ahead) = with(actions(knows(1, true, 6)));
-    let refused = install(&mut ahead, &meta, &bytes).unwrap_err().to_string();
-    assert!(refused.contains("has forgotten"), "{refused}");
-    let (_, mut behind) = with(vec![]);
-    install(&mut behind, &meta, &bytes).unwrap();
-    let state = behind.reader().state().clone();
-    assert_eq!(state.lost_clusters[&ID], lost_cluster());
-}
-
-/// The checksum, one node with its address and key, and one order with its key and signature.
-const ROW: &str = concat!(
-    "01bae2a6ce",
-    "0101076e313a37313031010101010101010101010101010101010101010101010101010101010101010100",
-    "01150002298c03ed7d454a101eb7022bc95f7e5f41ac78",
-    "410006060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606"
-);

@@ -4,42 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use rules::command::{Action, Advance, ApplyOutcome, Edit, Enrollment, ImportedWatermark, OperatorCommand, Record};
-use rules::state::{Chains, Policy, SignatureMode, State};
+use rules::command::{Action, Advance, ApplyOutcome, Enrollment, Record};
+use rules::state::{Policy, SignatureMode, State};
 use tezos::{ChainId, Digest, Kind, LevelRound, Signature};
 
-use crate::requests::{
-    Agreed, CHAIN, MOST, OTHER_CHAIN, enrollment, hash, level, level_round, listed, message, signature,
-};
-
-/// One step of a history. Requests and commands are committed in the order of the history, so a
-/// repeated, late or outdated one is a step that comes later.
-#[derive(Clone, Debug)]
-pub(crate) enum Step {
-    Ask(Advance),
-    /// Signs the oldest grants except `skip`, and releases the signatures according to the
-    /// signature mode of the key. A signer that is not deterministic adds `noise` to them.
-    Finish {
-        skip: usize,
-        noise: u8,
-    },
-    Command {
-        stale: bool,
-        what: Command,
-    },
-    Pass {
-        seconds: u32,
-    },
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Command {
-    Enroll { chains: Chains, release: SignatureMode, imports: Vec<ImportedWatermark> },
-    Edit { chains: Option<Chains>, release: Option<SignatureMode> },
-    Disable,
-    Enable,
-    Raise { chain: ChainId, kind: Option<Kind>, level: u32 },
-}
+use crate::requests::steps::{Command, Step, chains, release, step};
+use crate::requests::{Agreed, MOST, enrollment, hash, level_round, signature};
 
 type ChainKind = (ChainId, Kind);
 
@@ -197,83 +167,4 @@ fn nothing_fell(before: &State, after: &State) {
             );
         }
     }
-}
-
-impl Command {
-    pub(crate) fn at(&self, generation: u64) -> OperatorCommand {
-        let key = hash();
-        match self.clone() {
-            Self::Enroll { chains, release, imports } => OperatorCommand::Enroll(Box::new(Enrollment {
-                generation,
-                policy: Policy { chains, signatures: release, ..enrollment().policy },
-                imports,
-                ..enrollment()
-            })),
-            Self::Edit { chains, release } => {
-                let edit = Box::new(Edit { chains, signatures: release, ..Edit::default() });
-                OperatorCommand::Edit { key, generation, edit }
-            }
-            Self::Disable => OperatorCommand::Disable { key, generation },
-            Self::Enable => OperatorCommand::Enable { key, generation },
-            Self::Raise { chain, kind, level: to } => {
-                OperatorCommand::RaiseWatermark { key, generation, chain, kind, level: level(to) }
-            }
-        }
-    }
-}
-
-pub(crate) fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        10 => (chain(), kind(), any_level(), round(), 0..3u8).prop_map(|(chain, kind, l, r, of)| {
-            Step::Ask(Advance { key: hash(), chain, kind, level_round: level_round(l, r), digest: message(of) })
-        }),
-        6 => (0..4usize, 0..3u8).prop_map(|(skip, noise)| Step::Finish { skip, noise }),
-        4 => (prop::bool::weighted(0.2), command()).prop_map(|(stale, what)| Step::Command { stale, what }),
-        1 => prop_oneof![0..2000u32, Just(u32::MAX)].prop_map(|seconds| Step::Pass { seconds }),
-    ]
-}
-
-fn command() -> impl Strategy<Value = Command> {
-    let import =
-        (chain(), prop::option::of(kind()), any_level(), prop::option::of(round())).prop_map(|(chain, kind, l, r)| {
-            ImportedWatermark { chain, kind, level: level(l), round: r.map(|r| level_round(0, r).round) }
-        });
-    prop_oneof![
-        3 => (chains(), release(), prop::collection::vec(import, 0..3))
-            .prop_map(|(chains, release, imports)| Command::Enroll { chains, release, imports }),
-        3 => (prop::option::of(chains()), prop::option::of(release()))
-            .prop_map(|(chains, release)| Command::Edit { chains, release }),
-        3 => Just(Command::Disable),
-        3 => Just(Command::Enable),
-        1 => (chain(), prop::option::of(kind()), any_level())
-            .prop_map(|(chain, kind, level)| Command::Raise { chain, kind, level }),
-    ]
-}
-
-fn chain() -> impl Strategy<Value = ChainId> {
-    prop_oneof![3 => Just(CHAIN), 1 => Just(OTHER_CHAIN)]
-}
-
-fn chains() -> impl Strategy<Value = Chains> {
-    prop_oneof![
-        3 => (0..3u32).prop_map(|first_level| listed(&[(CHAIN, first_level)])),
-        1 => (0..3u32).prop_map(|first_level| listed(&[(CHAIN, first_level), (OTHER_CHAIN, 0)])),
-        1 => (0..3u32).prop_map(|first_level| Chains::Any { first_level: level(first_level) }),
-    ]
-}
-
-fn kind() -> impl Strategy<Value = Kind> {
-    prop_oneof![3 => Just(Kind::Block), 1 => Just(Kind::Attestation)]
-}
-
-fn release() -> impl Strategy<Value = SignatureMode> {
-    prop_oneof![Just(SignatureMode::Deterministic), Just(SignatureMode::Recorded)]
-}
-
-fn any_level() -> impl Strategy<Value = u32> {
-    prop_oneof![12 => 0..4u32, 1 => Just(MOST - 1), 1 => Just(MOST)]
-}
-
-fn round() -> impl Strategy<Value = u32> {
-    prop_oneof![6 => 0..3u32, 1 => Just(MOST)]
 }

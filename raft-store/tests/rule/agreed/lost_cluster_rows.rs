@@ -1,0 +1,35 @@
+//! Tests how the state machine stores lost clusters.
+
+use super::*;
+use crate::requests::lost_clusters::{ID, knows, lost_cluster, remember};
+
+/// R34: the row of a lost cluster keeps its bytes, and a snapshot has it.
+#[test]
+fn a_snapshot_keeps_what_is_known_of_a_lost_cluster() {
+    let actions = |lost| {
+        let format = Action::Command(OperatorCommand::Format { format: 2 });
+        vec![format, Action::Command(remember(lost))]
+    };
+    let (_, mut machine) = with(actions(lost_cluster()));
+    let (meta, bytes) = snapshot(&mut machine);
+    let rows = rows(&mut machine);
+    let name = [b"l".as_slice(), &ID].concat();
+    let (_, row) = rows.into_iter().find(|(key, _)| *key == name).unwrap();
+    assert_eq!(hex::encode(row), ROW);
+
+    let (_, mut ahead) = with(actions(knows(1, true, 6)));
+    let refused = install(&mut ahead, &meta, &bytes).unwrap_err().to_string();
+    assert!(refused.contains("has forgotten"), "{refused}");
+    let (_, mut behind) = with(vec![]);
+    install(&mut behind, &meta, &bytes).unwrap();
+    let state = behind.reader().state().clone();
+    assert_eq!(state.lost_clusters[&ID], lost_cluster());
+}
+
+/// The checksum, one node with its address and key, and one order with its key and signature.
+const ROW: &str = concat!(
+    "01bae2a6ce",
+    "0101076e313a37313031010101010101010101010101010101010101010101010101010101010101010100",
+    "01150002298c03ed7d454a101eb7022bc95f7e5f41ac78",
+    "410006060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606"
+);

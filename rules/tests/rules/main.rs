@@ -1,0 +1,21 @@
+//! Tests the signing rules through their public API, without storage or a runtime.
+#![expect(
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    clippy::wildcard_enum_match_arm,
+    clippy::expect_used,
+    reason = "a test fails by panicking, and a table is read from top to bottom"
+)]
+
+mod bakers;
+mod first_levels;
+mod history;
+mod lost_clusters;
+mod nodes;
+mod operators;
+mod policy;
+mod requests;
+mod rises;
+mod table;

@@ -1,0 +1,36 @@
+//! Commands that record a lost cluster.
+
+use std::collections::BTreeMap;
+
+use rules::command::OperatorCommand;
+use rules::lost_cluster::{LostCluster, LostNode};
+use rules::member::{Fingerprint, Member};
+
+use super::{hash, signature};
+
+pub(crate) const ID: [u8; 16] = [7; 16];
+
+/// Returns a lost cluster of one node, whose order was signed.
+pub(crate) fn lost_cluster() -> LostCluster {
+    let member = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([1; 32]) };
+    let stopped = false;
+    LostCluster {
+        nodes: BTreeMap::from([(1, LostNode { member, stopped })]),
+        orders: BTreeMap::from([(hash(), signature(6))]),
+    }
+}
+
+pub(crate) fn remember(add: LostCluster) -> OperatorCommand {
+    let add = Box::new(add);
+    let signed = Vec::new();
+    OperatorCommand::LostCluster { id: ID, add, signed }
+}
+
+/// Returns what one of several nodes knows.
+pub(crate) fn knows(node: u64, stopped: bool, order: u8) -> LostCluster {
+    let mut known = lost_cluster();
+    let (_, LostNode { member, .. }) = known.nodes.pop_first().unwrap();
+    known.nodes.insert(node, LostNode { member, stopped });
+    known.orders.insert(hash(), signature(order));
+    known
+}
