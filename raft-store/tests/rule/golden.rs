@@ -14,7 +14,7 @@ use crate::requests::bakers::baker;
 use crate::requests::lost_clusters::lost_cluster;
 use crate::requests::{CHAIN, block, enrollment, hash, import, key, level, level_round, message, signature};
 
-fn one_of_each() -> Vec<(&'static str, Action)> {
+pub(crate) fn one_of_each() -> Vec<(&'static str, Action)> {
     let (key_hash, generation) = (hash(), 300);
     let permit = |what| PermitRequest { key: key_hash, digest: message(4), subject: what };
     let edit = Box::new(Edit {

@@ -11,6 +11,7 @@
 
 mod agreed;
 mod golden;
+mod outcomes;
 #[expect(dead_code, reason = "only the tests of `rules` use all of these fixtures")]
 #[path = "../../../rules/tests/rules/requests/mod.rs"]
 mod requests;
