@@ -112,6 +112,16 @@ fn format_2_keeps_its_rule_and_its_rows_r36() {
     assert!(agreed.state.keys[&hash()].bakers.is_empty());
 }
 
+#[test]
+fn a_preattestation_that_was_already_granted_needs_no_new_consent() {
+    play(&[("retry", "A pre 1.1 X, B att 1.1 X, A pre 1.1 X")]);
+}
+
+#[test]
+fn consent_applies_only_to_the_round_it_was_given_for_r47() {
+    play(&[("next round", "A att 1.0 X, B att 1.0 X, A pre 1.1 Y: waits for B, B pre 1.2 Y: waits for A")]);
+}
+
 proptest! {
     #[test]
     fn a_second_key_that_never_bakes_changes_no_answer(steps in prop::collection::vec("(block|pre|att) [1-3]\\.[0-2] [XY]", 0..40)) {

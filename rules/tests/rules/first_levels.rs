@@ -102,3 +102,29 @@ fn the_highest_level_can_be_the_first_level_r35() {
     let mut agreed = with_first_level(MOST);
     assert_eq!(agreed.ask((MOST, 0), 1), granted(1));
 }
+
+#[test]
+fn a_first_level_below_the_watermark_can_be_kept_or_raised() {
+    let mut agreed = with_first_level(100);
+    agreed.ask((200, 0), 1);
+    assert_eq!(agreed.edit(chains(&[(CHAIN, 100), (OTHER_CHAIN, 1)])), ApplyOutcome::Applied { generation: 2 });
+    assert_eq!(agreed.edit(chains(&[(CHAIN, 150)])), ApplyOutcome::Applied { generation: 3 });
+}
+
+#[test]
+fn only_a_change_of_chains_restarts_the_limit_above_the_first_level() {
+    let mut agreed = with_first_level(100);
+    agreed.now += 500;
+    for (first_level, limit) in [(100, 1_500), (200, 1_000)] {
+        agreed.edit(chains(&[(CHAIN, first_level)]));
+        let too_far = Refusal::TooFarAhead { requested: level_round(9_000, 0), watermark: level(first_level), limit };
+        assert_eq!(agreed.ask((9_000, 0), 1), refused(too_far));
+    }
+}
+
+#[test]
+fn only_a_listed_chain_at_level_zero_lacks_a_first_level() {
+    assert_eq!(listed(&[(CHAIN, 1), (OTHER_CHAIN, 0)]).without_first_level(), Some(OTHER_CHAIN));
+    assert_eq!(listed(&[(CHAIN, 1)]).without_first_level(), None);
+    assert_eq!(Chains::Any { first_level: level(0) }.without_first_level(), None);
+}

@@ -10,9 +10,11 @@
 )]
 
 mod bakers;
+mod commands;
 mod first_levels;
 mod history;
 mod lost_clusters;
+mod names;
 mod nodes;
 mod operators;
 mod policy;

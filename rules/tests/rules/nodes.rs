@@ -85,3 +85,16 @@ fn a_cluster_has_1_3_or_5_nodes_r38() {
     assert_eq!(change(&mut state, &[6, 7], &[]), DONE);
     assert_eq!(change(&mut state, &[], &[1, 2, 5, 6]), DONE);
 }
+
+#[test]
+fn a_node_changes_status_only_once_the_membership_reflects_it() {
+    use NodeStatus::{Joining, Leaving, Voter};
+    let mut state = three_nodes();
+    change(&mut state, &[4], &[3]);
+
+    membership(&mut state, &[&[1, 2, 3]], &[1, 2, 3, 4]);
+    assert_eq!(statuses(&state)[2..], [(3, Leaving), (4, Joining)], "node 4 is only a learner");
+
+    membership(&mut state, &[&[1, 2, 4]], &[1, 2, 3, 4]);
+    assert_eq!(statuses(&state)[2..], [(3, Leaving), (4, Voter)], "node 3 is still a learner");
+}

@@ -6,8 +6,8 @@ use rules::command::{
     AUTHORIZED_KEYS_MAX, ApplyOutcome, Edit, Enrollment, FORMAT, IMPORTS_MAX, ImportedWatermark, LimitedItem,
     OperatorCommand, Refusal,
 };
-use rules::state::{KEYS_MAX, KeyRole, Policy, SignatureMode};
-use tezos::{Curve, Kind, Round, SecretKey};
+use rules::state::{CHAINS_MAX, Chains, KEYS_MAX, KeyRole, Policy, SignatureMode};
+use tezos::{ChainId, Curve, Kind, Round, SecretKey};
 
 use crate::requests::{
     Agreed, MOST, OTHER_CHAIN, bls_key, closed, enrollment, granted, hash, import, key, level, level_round, recorded,
@@ -182,4 +182,18 @@ fn the_agreed_format_only_rises() {
     agreed.command(OperatorCommand::Format { format: 0 });
     assert_eq!(agreed.state.format, FORMAT);
     assert_eq!(Round::MAX.get(), MOST);
+}
+
+#[test]
+fn the_number_of_listed_chains_is_limited() {
+    let enroll = |count| {
+        let chains = (0_u32..).take(count).map(|number| (ChainId(number.to_be_bytes()), level(1)));
+        let mut enrollment = enrollment();
+        enrollment.policy.chains = Chains::Listed(chains.collect());
+        Agreed::empty().command(OperatorCommand::Enroll(Box::new(enrollment)))
+    };
+    assert_eq!(enroll(CHAINS_MAX), ApplyOutcome::Applied { generation: 1 });
+
+    let count = CHAINS_MAX + 1;
+    assert_eq!(enroll(count), refused(Refusal::TooMany { item: LimitedItem::Chains, count, limit: CHAINS_MAX }));
 }

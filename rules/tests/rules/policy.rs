@@ -1,6 +1,7 @@
 //! Tests the policy of a key, which is checked in the order of octez-signer.
 
 mod authorized_keys;
+mod messages;
 
 use rules::command::{Advance, Enrollment, OperatorCommand, Refusal};
 use rules::policy::{self, PolicyDecision, ProveRequest, Request, Requester};

@@ -101,3 +101,17 @@ fn a_corrected_clock_stops_no_baker_r16() {
         assert_eq!(agreed.ask((level, 0), 1), granted(1), "level {level}");
     }
 }
+
+#[test]
+fn clock_skew_of_up_to_ten_seconds_does_not_reset_the_limit_r16() {
+    let mut agreed = Agreed::with(enrollment());
+    agreed.ask((100, 0), 1);
+    assert_eq!(agreed.ask((1_100, 0), 1), granted(1));
+
+    agreed.now -= 10;
+    let exhausted = Refusal::TooFarAhead { requested: level_round(1_101, 0), watermark: level(1_100), limit: 0 };
+    assert_eq!(agreed.ask((1_101, 0), 1), refused(exhausted));
+
+    agreed.now -= 1;
+    assert_eq!(agreed.ask((1_101, 0), 1), granted(1), "a larger step counts as a clock correction");
+}

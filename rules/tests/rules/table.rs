@@ -149,6 +149,7 @@ fn the_number_of_chains_with_watermarks_is_limited() {
     assert_eq!(agreed.advance(on(u32::MAX, 1)), refused(Refusal::TooManyChains { limit }));
     let known = Advance { kind: Kind::Attestation, ..on(7, 2) };
     assert_eq!(agreed.advance(known), granted(2), "a chain with a watermark continues");
+    assert_eq!(agreed.advance(on(u32::MAX, 1)), refused(Refusal::TooManyChains { limit }), "the limit still applies");
 }
 
 #[test]
@@ -201,4 +202,38 @@ fn a_permit_changes_no_watermark() {
     agreed.permit(hash(), PermitSubject::Operation { names, ballots: BTreeSet::new() });
     assert_eq!(agreed.state, before);
     assert_eq!(agreed.watermark(Kind::Block), None);
+}
+
+#[test]
+fn the_chain_limit_counts_chains_rather_than_watermarks() {
+    let mut agreed = Agreed::with(enrollment());
+    agreed.edit(Edit { chains: Some(Chains::Any { first_level: Level::ZERO }), ..Edit::default() });
+    let template = block(level_round(10, 0), message(1));
+    for number in 0..=u32::try_from(CHAINS_MAX / 2).unwrap() {
+        let chain = ChainId(number.to_be_bytes());
+        for kind in [Kind::Block, Kind::Attestation] {
+            assert_eq!(agreed.advance(Advance { chain, kind, ..template }), granted(1), "chain {number}");
+        }
+    }
+}
+
+#[test]
+fn a_grant_is_valid_until_it_is_overtaken_or_its_key_is_disabled() {
+    let requested = level_round(10, 0);
+    let check = |agreed: &Agreed, digest| rules::check_granted(&agreed.state, &block(requested, message(digest)));
+    assert_eq!(check(&Agreed::empty(), 1), Err(Refusal::UnknownKey));
+
+    let mut agreed = Agreed::with(enrollment());
+    assert_eq!(check(&agreed, 1), Err(Refusal::NeverGranted { level_round: requested }));
+
+    agreed.ask((10, 0), 1);
+    assert_eq!(check(&agreed, 1), Ok(()));
+    assert_eq!(check(&agreed, 2), Err(Refusal::Conflict { level_round: requested }));
+
+    agreed.disable();
+    assert_eq!(check(&agreed, 1), Err(Refusal::Disabled));
+
+    agreed.enable();
+    agreed.ask((10, 1), 1);
+    assert_eq!(check(&agreed, 1), Err(Refusal::Overtaken { requested, watermark: level_round(10, 1) }));
 }

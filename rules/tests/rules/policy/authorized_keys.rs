@@ -74,3 +74,33 @@ fn the_message_is_checked_before_the_authentication() {
     let name = OperationName::Ballot;
     assert_eq!(baker.refused(&baker.request(ballot(0))), Refusal::OperationNotAllowed { name });
 }
+
+#[test]
+fn an_allowed_request_identifies_the_baker_that_authenticated_it() {
+    let clients = [tz1(), tz1()];
+    let mut enrollment = enrollment();
+    enrollment.policy.authorized_keys = clients.iter().map(|client| client.public_key().clone()).collect();
+    let baker = Baker::new(&tz1(), enrollment);
+    let bytes = attestation(Curve::Ed25519, 0x13, 21);
+    let signed = authentication::authentication_message(&baker.key.hash(), &bytes);
+
+    for client in clients {
+        let authentication = Some(client.sign(&signed).to_string());
+        let request = Request { authentication, authorized_only: true, ..baker.request(bytes.clone()) };
+        let PolicyDecision::Consensus(allowed) = baker.allowed(&request) else {
+            panic!("an attestation is a consensus message");
+        };
+        assert_eq!(allowed.baker(), Some(client.public_key().hash()));
+    }
+}
+
+#[test]
+fn a_listener_that_requires_authentication_refuses_keys_without_authorized_keys() {
+    let baker = Baker::new(&SecretKey::generate(Curve::Bls12_381).unwrap(), enrollment());
+    let vote = Request { authorized_only: true, ..baker.request(attestation(Curve::Bls12_381, 0x13, 41)) };
+    assert_eq!(baker.refused(&vote), Refusal::NoAuthorizedKeys);
+
+    let requester = Requester::Client { authentication: None };
+    let proof = ProveRequest { key: baker.key.hash(), bls_pk: None, requester, authorized_only: true };
+    assert_eq!(refusal(policy::allow_possession(&baker.agreed.state, &proof)), Some(Refusal::NoAuthorizedKeys));
+}
