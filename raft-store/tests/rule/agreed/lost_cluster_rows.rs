@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::requests::lost_clusters::{ID, knows, lost_cluster, remember};
+use crate::requests::{OTHER_CHAIN, level, listed};
 
 /// R34: the row of a lost cluster keeps its bytes, and a snapshot has it.
 #[test]
@@ -33,3 +34,22 @@ const ROW: &str = concat!(
     "01150002298c03ed7d454a101eb7022bc95f7e5f41ac78",
     "410006060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606060606"
 );
+
+/// The state hash is an XOR of rows, so a row that is counted once per chain would cancel itself out.
+#[test]
+fn the_state_hash_matches_a_snapshot_after_closing_levels_on_two_chains() {
+    let mut enrollment = enrollment();
+    enrollment.policy.chains = listed(&[(CHAIN, 1), (OTHER_CHAIN, 1)]);
+    let signed = vec![(hash(), CHAIN, level(9)), (hash(), OTHER_CHAIN, level(9))];
+    let (_, mut original) = with(vec![
+        Action::Command(OperatorCommand::Format { format: 2 }),
+        enroll(enrollment),
+        Action::Command(OperatorCommand::LostCluster { id: ID, add: Box::new(lost_cluster()), signed }),
+    ]);
+
+    let (meta, bytes) = snapshot(&mut original);
+    let (_, mut restored) = with(Vec::new());
+    install(&mut restored, &meta, &bytes).unwrap();
+    assert_eq!(*restored.reader().state(), *original.reader().state());
+    assert_eq!(restored.reader().state().hash(), original.reader().state().hash());
+}
