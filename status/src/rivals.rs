@@ -192,8 +192,10 @@ impl OldNode {
             None => problem(format!("may return at {address}, and is looked for there")).run(
                 match self.has_no_order {
                     true => "Keep it off even if its device is unplugged, because old nodes that return can halt signing here.\n\
+                             Its disk may hold the last copy of a key, so first check that you have every key elsewhere.\n\
                              With only shared keys or devices, this cluster cannot stop it. Erase its disk, then run",
                     false => "Keep it off: it can double sign unless it reaches this cluster, which then stops it permanently.\n\
+                              Its disk may hold the last copy of a key, so first check that you have every key elsewhere.\n\
                               Once its disk is erased or destroyed, or its machine has joined this cluster, run",
                 },
                 format!("quorate cluster forget {}", shell(&**address)),

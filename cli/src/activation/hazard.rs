@@ -99,3 +99,22 @@ impl fmt::Display for Hazard {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use status::Verdict;
+
+    use super::*;
+    use crate::local::old_signer::NO_KEY;
+
+    fn competing_cluster(verdict: Verdict, address: &str) -> Hazard {
+        Hazard::CompetingCluster(Rival { verdict, key: NO_KEY.parse().unwrap(), address: address.parse().unwrap() })
+    }
+
+    #[test]
+    fn a_competing_cluster_is_reported_again_for_a_new_verdict_but_not_a_new_address() {
+        let known = competing_cluster(Verdict::Warn, "10.0.0.1:7101");
+        assert!(competing_cluster(Verdict::Warn, "10.0.0.2:7101").repeats(&known));
+        assert!(!competing_cluster(Verdict::Elsewhere, "10.0.0.1:7101").repeats(&known));
+    }
+}

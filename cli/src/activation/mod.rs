@@ -113,11 +113,20 @@ impl Preflight {
         Ok(())
     }
 
-    /// Checks only for old signers, before a recovery starts a stopped node. Starting the node can restore the
+    /// Checks only for old signers, before a command starts a stopped node. Starting the node can restore the
     /// quorum, and with it the signing. Signatures on the chain mean nothing here, as they may be the cluster's own.
     pub(crate) async fn check_before_start(&mut self) -> Result<(), ExitError> {
         let node = LocalNode::stopped(&self.config);
         let hazards = self.signer_hazards(&node.keys, &node).await;
+        self.resolve(hazards).await?;
+        Ok(())
+    }
+
+    /// Checks only for old signers, before reconnecting the peers restores the quorum.
+    pub(crate) async fn check_before_reconnect(&mut self) -> Result<(), ExitError> {
+        let reports = self.node.keys().await?;
+        let node = LocalNode::running(&self.config, &reports);
+        let hazards = self.signer_hazards(&reports.enabled(), &node).await;
         self.resolve(hazards).await?;
         Ok(())
     }
@@ -178,7 +187,7 @@ impl Preflight {
                 EntryPoint::KeyCommand => timeout(ADVISORY_CHAIN_TIMEOUT, probe).await.unwrap_or_else(|_elapsed| {
                     Some(Hazard::BlocksUnreadable(format!("{} did not respond in time", octez_node.name())))
                 }),
-                EntryPoint::ManualRecovery | EntryPoint::Guided => probe.await,
+                EntryPoint::ManualRecovery | EntryPoint::Guided | EntryPoint::Restart => probe.await,
             };
             hazards.extend(hazard);
         }
@@ -199,13 +208,23 @@ impl Preflight {
 
             output::note(&format!("WARNING: {}", hazard.warning()));
             if self.response_to(&hazard) == Response::Confirm {
-                let question = "Two clusters with one key get you slashed. Continue anyway?";
-                prompt::require(question, false, &format!("no key was enrolled, because {hazard}.")).await?;
+                self.confirm(&hazard).await?;
                 has_asked = true;
             }
             self.acknowledged.push(hazard);
         }
         Ok(has_asked)
+    }
+
+    async fn confirm(&self, hazard: &Hazard) -> Result<(), ExitError> {
+        let declined = if self.entry_point == EntryPoint::Restart {
+            "the node was not started. Resolve the warning above, and run this command again.\n\
+             If you are still migrating and have not enrolled a key, it is safe to answer yes."
+                .to_owned()
+        } else {
+            format!("no key was enrolled, because {hazard}.")
+        };
+        prompt::require("Two signers with one key get you slashed. Continue anyway?", false, &declined).await
     }
 
     const fn response_to(&self, hazard: &Hazard) -> Response {

@@ -11,6 +11,8 @@ pub(crate) enum EntryPoint {
     ManualRecovery,
     /// `setup`, `recover` and `key add`, where the operator relies on Quorate to plan it.
     Guided,
+    /// `setup` starting a stopped node, whose keys may or may not be enabled.
+    Restart,
 }
 
 /// Whether anybody is there to read a warning and answer a question.
@@ -31,10 +33,14 @@ pub(super) enum Response {
 
 #[expect(clippy::match_same_arms, reason = "each row of the table has its own reason")]
 pub(super) const fn respond(hazard: &Hazard, entry_point: EntryPoint, operator: Operator) -> Response {
-    use EntryPoint::{Guided, KeyCommand, ManualRecovery};
+    use EntryPoint::{Guided, KeyCommand, ManualRecovery, Restart};
     use Response::{Confirm, Refuse, Warn};
 
     match (hazard, entry_point, operator) {
+        // The old signer is meant to be running if this resumes a migration that hasn't enrolled the key yet.
+        (Hazard::OldSigner(_), Restart, Operator::Present) => Confirm,
+        (_, Restart, _) => Warn,
+
         (Hazard::OldSigner(_) | Hazard::OldNodeRunning(_), _, _) => Refuse,
 
         // Any program can listen on a port that signers commonly use.
@@ -90,5 +96,13 @@ mod tests {
             assert_eq!(responses(Operator::Present), present, "{hazard:?}");
             assert_eq!(responses(Operator::Absent), absent, "{hazard:?}");
         }
+    }
+
+    #[test]
+    fn a_restart_asks_about_an_old_signer_but_never_refuses_r42() {
+        let old_signer = Hazard::OldSigner(String::new());
+        assert_eq!(respond(&old_signer, EntryPoint::Restart, Operator::Present), Confirm);
+        assert_eq!(respond(&old_signer, EntryPoint::Restart, Operator::Absent), Warn);
+        assert_eq!(respond(&Hazard::UnknownListener(String::new()), EntryPoint::Restart, Operator::Present), Warn);
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
 use node::admin::KeyReports;
-use node::config::{Config, SignerAddress};
+use node::config::{Config, KeystoreConfig, SignerAddress};
 use node::keys::device::listeners::{Listener, open_to_others};
 use node::keys::device::{WireError, ask_public_key};
 use node::keys::secret_files;
@@ -115,7 +115,8 @@ impl LocalNode {
         keys.extend(config.devices().flat_map(|device| &device.keys));
 
         // Keys in an HSM leave no file. Otherwise, the baker's own key may be a manager key that belongs in another signer.
-        if keys.is_empty() {
+        let has_hsm = config.keystores.iter().any(|keystore| matches!(keystore, KeystoreConfig::Pkcs11(_)));
+        if has_hsm || keys.is_empty() {
             keys.extend(config.baker);
         }
         Self {
@@ -324,5 +325,37 @@ async fn ask_socket(signer: impl AsyncRead + AsyncWrite + Unpin, key: PublicKeyH
     match ask_public_key(signer, key).await {
         Err(WireError::Silent(_)) => None,
         answer => Some(answer.is_ok()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+
+    use super::*;
+
+    const BAKER: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+
+    /// Returns the keys of a stopped node that has one key file, plus the keystores in `extra_settings`.
+    fn keys_of_stopped_node(extra_settings: &str) -> Vec<String> {
+        let dir = tempfile::tempdir().unwrap();
+        let keys = dir.path().join("data/keys");
+        fs::create_dir_all(&keys).unwrap();
+        File::create(keys.join(NO_KEY)).unwrap();
+
+        let settings = format!(
+            "data_dir = 'data'\nbaker = '{BAKER}'\noctez_node = 'http://127.0.0.1:8732'\npeers.listen = '127.0.0.1:7101'\n\
+             [[keystore]]\nbackend = 'file'\npassword_file = 'password'\n{extra_settings}"
+        );
+        let config = Config::parse(&settings, &dir.path().join("node.toml")).unwrap();
+        LocalNode::stopped(&config).keys.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_stopped_node_counts_the_baker_key_only_if_an_hsm_could_hold_it_r42() {
+        assert_eq!(keys_of_stopped_node(""), [NO_KEY]);
+
+        let hsm = "[[keystore]]\nbackend = 'pkcs11'\nmodule = '/lib/hsm.so'\ntoken = 'baker'\npin_file = 'pin'";
+        assert!(keys_of_stopped_node(hsm).contains(&BAKER.to_owned()));
     }
 }

@@ -100,6 +100,7 @@ fn an_unauthenticated_report_of_removal_advises_erase_but_does_not_stop_the_node
     assert!(site.signs(4, FIRST_LEVEL));
     site.until(1, "status --json", r#""has_newer_signature":true"#);
     assert_eq!(site.pid(1), pid);
+    assert_eq!(site.sh(1, "grep -c 'reportedly been removed' node.log").unwrap(), "1\n");
 
     site.script(1, "erase --yes").unwrap();
     assert!(!site.path(1, "data/keys").exists());

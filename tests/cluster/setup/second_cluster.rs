@@ -111,6 +111,18 @@ fn a_cluster_is_recovered_only_once_r12() {
 }
 
 #[test]
+fn repeating_a_recovery_does_not_silently_enable_a_disabled_key_r12() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    site.copy_backup(1, &[1]);
+    site.reinstall(1);
+    site.script(1, RECOVER).unwrap();
+
+    site.script(1, "key disable $BAKER --yes").unwrap();
+    site.refuses(1, RECOVER, "this cluster has disabled");
+}
+
+#[test]
 fn the_members_of_a_cluster_that_gave_way_can_join_r12() {
     let site = Site::of_three();
     site.script(1, "key disable $BAKER --yes").unwrap();

@@ -15,6 +15,8 @@ printed 'has a placeholder'
 start_signatory 6740 tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN
 expect 0 quorate check http://127.0.0.11:6732/$key
 printed 'its keys cannot be seen'
+expect 0 quorate -c n1/node.toml key enable $key --yes
+printed 'did not report the key'
 
 # The harmless signer above must not hide a dangerous one.
 start_signatory 6741 $key

@@ -128,6 +128,7 @@ async fn a_lost_cluster_is_recovered_without_the_whole_key() {
     new.import(&world, &[1, 2, 3]).await;
     let (recovered, said) = world.said(1, &recover).await;
     assert!(recovered && said.contains("cannot stop it. Erase its disk") && !said.contains("Let it reach"), "{said}");
+    assert!(said.contains("last copy of a key"), "{said}");
     let key = whole.public_key();
     let [below, first] = [4_999, 5_000].map(|level| attestation(key, level_round(level, 0), 0));
     assert!(matches!(ask(&world, key, &below).await, Outcome::Refused(..)));

@@ -33,7 +33,8 @@ pub(super) fn run(file: &Path, address: Option<&Address>, yes: bool) -> Result<(
         }
         if let Some((address, reason)) = gone.iter().find_map(|node| Some((&node.address, node.runs.as_ref()?))) {
             return Err(ExitError::failed(format!(
-                "the node at {address} runs ({reason}); switch it off and erase its disk first"
+                "the node at {address} runs ({reason}); switch it off and erase its disk first, \
+                 after checking that it doesn't hold the last copy of a key"
             )));
         }
         let question = format!(

@@ -13,6 +13,7 @@ use status::{NodeReport, Status};
 
 use super::next_steps::no_quorum;
 use super::recover::Goal;
+use crate::activation::{EntryPoint, Preflight};
 use crate::local::machine::Machine;
 use crate::local::output::note;
 use crate::local::prompt;
@@ -46,6 +47,7 @@ pub(super) async fn rule_out_other_causes(
         return Err(no_quorum(&status));
     }
 
+    Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?.check_before_reconnect().await?;
     let answers = ask_for_addresses(machine, &status).await;
     if machine.was_removed() {
         return Err(ExitError::failed("this node was removed from its cluster. To delete it, run: quorate erase"));

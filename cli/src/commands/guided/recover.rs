@@ -9,6 +9,7 @@ use node::octez_node::OctezNode;
 use node::peers::tls_transport::key_at;
 use status::Status;
 use status::words::and;
+use tezos::PublicKeyHash;
 
 use super::baker::{self, Baker};
 use super::keys::{self, Add};
@@ -93,6 +94,9 @@ pub(super) async fn from_backups(
 ) -> Result<(), ExitError> {
     let reports = machine.node()?.keys().await?;
     let keys = old.keys_to_activate(&reports);
+    for key in keys.iter().filter(|key| reports.enrolled(**key).is_some()) {
+        confirm_enabling_again(key, options.yes).await?;
+    }
 
     let mut preflight = prepare(machine, old, octez_node, options.yes).await?;
 
@@ -232,6 +236,23 @@ async fn check_peers_unreachable(machine: &Machine) -> Result<(), ExitError> {
         }
     }
     Ok(())
+}
+
+/// A key can be disabled because another signer is using it, so only a person may override that with a backup.
+async fn confirm_enabling_again(key: &PublicKeyHash, yes: bool) -> Result<(), ExitError> {
+    let declined = format!(
+        "this cluster has disabled {key}, so {UNCHANGED}\n\
+         Run `quorate check` first. To enable the key with the backup's policy, run this in a terminal without --yes."
+    );
+    if !prompt::is_attended(yes) {
+        return Err(ExitError::failed(declined));
+    }
+
+    let question = format!(
+        "This cluster has disabled {key}, possibly because another signer is using it.\n\
+         Enable it again, with the policy from the backup?"
+    );
+    prompt::require(&question, false, &declined).await
 }
 
 async fn confirm_old_nodes_off(nodes: &str, yes: bool) -> Result<(), ExitError> {

@@ -232,14 +232,19 @@ impl Setup {
         }
         if machine.node()?.status().await.is_err() {
             if !self.backup.is_empty() {
-                return why_not("This machine has a node of a cluster, which is off.");
+                return why_not(
+                    "This machine has a node of a cluster, which is off.\n\
+                     If its disk is intact and newer than the backup, use `quorate recover` without --backup instead.",
+                );
             }
             if machine.is_service() && systemctl("is-enabled quorate").is_err() {
                 let question = "This node is switched off. If its cluster was recovered on other machines,\nboth sign, and you get slashed. Start it?";
                 prompt::require(question, self.add.yes, "the node stays off.").await?;
             }
+
+            let entry_point = if goal == Goal::Recovery { EntryPoint::Guided } else { EntryPoint::Restart };
+            Preflight::new(&machine.config()?, entry_point, self.add.yes)?.check_before_start().await?;
             if goal == Goal::Recovery {
-                Preflight::new(&machine.config()?, EntryPoint::Guided, self.add.yes)?.check_before_start().await?;
                 note("This node is stopped. Starting it to see whether it can reach a quorum...");
             }
         }
