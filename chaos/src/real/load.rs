@@ -9,7 +9,7 @@ use cli::dev::deadline::wait_for;
 use cli::dev::message::consensus;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use tezos::{Kind, Level, LevelRound, PublicKey, Round};
+use tezos::{Kind, Level, LevelRound, Round};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
@@ -38,7 +38,7 @@ pub(crate) struct Load {
     bakers: [Baker; 2],
     seed: u64,
     stop: Arc<AtomicBool>,
-    keys: Vec<(PublicKey, Arc<Counts>)>,
+    keys: Vec<(TestKey, Arc<Counts>)>,
     tasks: JoinSet<()>,
 }
 
@@ -79,7 +79,7 @@ impl Load {
             old: VecDeque::new(),
             counts: Arc::clone(&counts),
         };
-        self.keys.push((key.public_key.clone(), counts));
+        self.keys.push((key.clone(), counts));
         self.tasks.spawn(load.run(Arc::clone(&self.stop)));
     }
 
@@ -91,8 +91,18 @@ impl Load {
 
     /// Waits until `more` messages were signed with every key.
     pub(crate) async fn wait_for_each_key(&self, more: usize, limit: Duration) -> Result<(), ScenarioError> {
+        self.wait_for_keys(|_key| true, more, limit).await
+    }
+
+    /// Waits until `more` messages were signed with every key that is selected.
+    pub(crate) async fn wait_for_keys(
+        &self,
+        select: fn(&TestKey) -> bool,
+        more: usize,
+        limit: Duration,
+    ) -> Result<(), ScenarioError> {
         let mut wanted = Vec::new();
-        for (key, counts) in &self.keys {
+        for (key, counts) in self.keys.iter().filter(|(key, _)| select(key)) {
             let now = counts.signed.load(Ordering::Relaxed);
             wanted.push((key, counts, now.saturating_add(more)));
         }
@@ -101,7 +111,7 @@ impl Load {
             for (key, counts, wanted) in &wanted {
                 let signed = counts.signed.load(Ordering::Relaxed);
                 if signed < *wanted {
-                    return Err(format!("{signed} of {wanted} with {}", key.hash()));
+                    return Err(format!("{signed} of {wanted} with {}", key.public_key.hash()));
                 }
             }
             Ok(())
@@ -120,7 +130,7 @@ impl Load {
         for (key, counts) in &self.keys {
             let count = counts.refused_to_both.load(Ordering::Relaxed);
             if count > 0 {
-                let key = key.hash();
+                let key = key.public_key.hash();
                 let text = format!("for {count} levels and rounds, {key} signed neither message");
                 return Err(ScenarioError::step(text));
             }

@@ -97,7 +97,9 @@ async fn while_running(context: &mut ScenarioContext) -> Result<(), ScenarioErro
     let [killed, running] = pair;
     let began_us = monotonic_us();
     swap_between_writes(context, pair).await?;
-    context.wait_for_signatures(3).await?;
+    // Within two seconds, both nodes reload their key files, and each rightly refuses to use the other's share. So the
+    // threshold keys only have to sign again once the directories are back.
+    context.load()?.wait_for_keys(|key| !key.is_shared(), 3, PATIENCE).await?;
 
     // The data directory at its path belongs to the other node, which has locked it.
     context.world_mut()?.kill(&[killed])?;
