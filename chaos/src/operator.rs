@@ -117,9 +117,7 @@ fn play_all(args: &Args, programs: Programs) -> io::Result<bool> {
     let missing = (needs_earlier && programs.earlier.is_none())
         .then(|| "no earlier program; use --earlier or `make test-all`".to_owned());
     if let Some(reason) = missing.or_else(run::missing) {
-        test_kit::skip(&reason);
-        // `make test` reports a skipped test itself.
-        return Ok(env::var_os(test_kit::SKIPS).is_some());
+        return Ok(test_kit::record_skip(&reason));
     }
     let dir = path::absolute(results_dir())?;
     let place = test_kit::place_for_nodes(&dir);

@@ -84,6 +84,13 @@ pub fn run(args: &Args) -> ExitCode {
     run_rounds(args, None)
 }
 
+/// Lists each scenario's name and what it needs from the machine.
+pub fn catalog() -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
+    scenarios::all()
+        .into_iter()
+        .map(|scenario| (scenario.name, scenario.needs.iter().map(|need| need.name()).collect()))
+}
+
 fn run_rounds(args: &Args, limit: Option<Duration>) -> ExitCode {
     let chosen = choose(&args.only);
     if args.list {
@@ -170,8 +177,14 @@ async fn run_all(
     if tally.passed() == 0 && tally.failed() == 0 {
         screen::note("nothing was tested: all scenarios were skipped");
     }
-    // `make test` reports a skipped scenario itself.
-    let may_skip = env::var_os(test_kit::SKIPS).is_some() && tally.failed() == 0;
+
+    let mut has_recorded_skip = false;
+    for row in &results.scenarios {
+        if let ScenarioOutcome::Skipped(reason) = &row.outcome {
+            has_recorded_skip |= test_kit::record_skip(reason);
+        }
+    }
+    let may_skip = has_recorded_skip && tally.failed() == 0;
     Ok(if (tally.is_ok() || may_skip) && written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -187,7 +200,7 @@ fn count(row: &ScenarioResult, tally: &mut Tally) {
     match &row.outcome {
         ScenarioOutcome::Held | ScenarioOutcome::FoundAsExpected(_) => tally.count(true),
         ScenarioOutcome::Broken | ScenarioOutcome::Failed(_) => tally.count(false),
-        ScenarioOutcome::Skipped(reason) => test_kit::skip(reason),
+        ScenarioOutcome::Skipped(_) => {}
     }
 }
 

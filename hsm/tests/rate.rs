@@ -30,7 +30,8 @@ const TIME: Duration = Duration::from_secs(2);
 
 /// Not a test: the token without the module process, with as many sessions.
 #[test]
-fn alone() {
+#[ignore = "only runs as a child of other tests"]
+fn subprocess_main() {
     if std::env::var_os("SOFTHSM2_CONF").is_none() {
         return;
     }
@@ -60,12 +61,13 @@ fn alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn the_module_process_is_about_as_fast_as_the_token() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let mut config = token.patient();
     config.module = shim_faults::softhsm().unwrap();
     let alone = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "alone", "--nocapture"])
+        .args(["--exact", "--ignored", "subprocess_main", "--nocapture"])
         .envs(&config.launch.set)
         .output()
         .unwrap();

@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use test_kit::wait_for;
+use tezos::printed::shell;
 use tezos::{Curve, PublicKey};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -22,17 +24,19 @@ async fn silent_connections_leave_a_node_its_files_r43() {
     let current = maximum;
     setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
 
+    // Lower only the node's limit, because other tests can share this process.
+    let dir = directory();
+    let launcher = dir.path().join("launcher");
+    fs::write(&launcher, format!("#!/bin/sh\nulimit -Sn {}\nexec {} \"$@\"\n", FILES / 2, shell(quorate()))).unwrap();
+    fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
+
     let mut world = World::of(&[Curve::Ed25519]).await;
     let key = world.key(Curve::Ed25519);
     world.kill(1);
     let node = world.cluster.node(1).unwrap();
     let (ports, guard) = (node.ports(), node.data_dir().join("rollback-guard"));
-    // The node inherits the limit of this process.
-    let current = Some(FILES / 2);
-    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
+    node.program = launcher;
     world.start(1);
-    let current = maximum;
-    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
     world.ready().await;
     let pid = world.cluster.node(1).unwrap().pid().unwrap();
     let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();

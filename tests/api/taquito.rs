@@ -24,6 +24,7 @@ struct Signed {
 /// For each of tz1, tz2 and tz3, taquito requests signatures for an attestation and a transaction
 /// from all nodes in turn, and verifies them. A conflicting attestation must be refused.
 #[tokio::test]
+#[ignore = "needs Node.js and packages from npm"]
 async fn taquito_signs_and_verifies_with_the_cluster() {
     let curves = [Curve::Ed25519, Curve::Secp256k1, Curve::P256];
     let directory = tokio::task::spawn_blocking(installed).await.unwrap();
@@ -66,6 +67,7 @@ async fn taquito_signs_and_verifies_with_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs Node.js and packages from npm"]
 fn taquito_makes_the_committed_cases() {
     let made = run(installed().path(), "120", &["node", "cases.mjs"], "");
     assert!(
@@ -78,9 +80,7 @@ fn taquito_makes_the_committed_cases() {
 /// they are installed once for each lock file.
 fn installed() -> TempDir {
     let is_new = ["-e", "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)"];
-    if !test_kit::command("node").args(is_new).status().unwrap().success() {
-        test_kit::cannot_run("taquito needs Node.js 18 or newer");
-    }
+    test_kit::require("Node.js 18 or later", test_kit::command("node").args(is_new).status().unwrap().success());
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/taquito");
     let version = Digest::of(include_bytes!("../taquito/package-lock.json"));
     let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("taquito-{version}"));

@@ -86,12 +86,11 @@ impl Drop for Running {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn demos_with_and_without_hsm_run_in_one_directory() {
     let dir = directory();
-    let hsm: &[&str] = match softhsm() {
-        Some(_) => &["--hsm"],
-        None => &[],
-    };
+    softhsm();
+    let hsm: &[&str] = &["--hsm"];
     for options in [hsm, &[], hsm] {
         demo(dir.path(), options);
     }
@@ -99,14 +98,13 @@ fn demos_with_and_without_hsm_run_in_one_directory() {
 
 /// Ctrl-C in a terminal goes to the whole process group.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn the_demo_runs_after_an_interrupted_first_start() {
     let dir = directory();
-    let (options, created): (&[&str], _) = match softhsm() {
-        Some(_) => (&["--hsm"], "hsm/node2/tokens"),
-        None => (&[], "password"),
-    };
+    softhsm();
+    let options = &["--hsm"];
     let process = dev(dir.path(), options).process_group(0).spawn().unwrap();
-    let created = dir.path().join(created);
+    let created = dir.path().join("hsm/node2/tokens");
     wait_for("the first files", PATIENCE, || async { created.exists().then_some(()).ok_or_else(String::new) })
         .await
         .unwrap();

@@ -16,12 +16,11 @@ fn run_with_mounts(dir: &Path, script: &str) -> String {
         unshare.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
         unshare
     };
-    if !shell().arg("mount -t tmpfs memory /tmp").status().unwrap().success() {
-        test_kit::cannot_run("this user may not mount in a user namespace");
-    }
+    test_kit::require("user namespaces", shell().arg("mount -t tmpfs memory /tmp").status().unwrap().success());
+
     let output = shell()
         .arg(format!(
-            "quorate() {{ timeout 60 $QUORATE --config node1/node.toml \"$@\" && echo exit 0 || echo exit $?; }}\n{script}"
+            "quorate() {{ timeout 60 \"$QUORATE\" --config node1/node.toml \"$@\" && echo exit 0 || echo exit $?; }}\n{script}"
         ))
         .env("QUORATE", quorate())
         .current_dir(dir)
@@ -41,6 +40,7 @@ async fn node() -> TempDir {
 
 /// The "Overlay File System" of a Raspberry Pi: the directory has a node, which gets older at each boot.
 #[tokio::test]
+#[ignore = "needs user namespaces"]
 async fn a_node_on_an_overlay_in_memory_is_refused() {
     let dir = node().await;
     let overlay = "
@@ -67,6 +67,7 @@ async fn a_node_on_an_overlay_in_memory_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs user namespaces"]
 async fn a_rollback_guard_in_memory_is_refused() {
     let dir = node().await;
     let config = dir.path().join("node1/node.toml");
@@ -81,6 +82,7 @@ async fn a_rollback_guard_in_memory_is_refused() {
 
 /// The layer of a container that looks from inside as if it were on a disk.
 #[tokio::test]
+#[ignore = "needs user namespaces"]
 async fn a_layer_of_a_container_needs_a_setting() {
     let dir = node().await;
     let overlay = "

@@ -143,10 +143,9 @@ fn public_directory() -> TempDir {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn commands_of_root_leave_no_files_of_root() {
-    if !rustix::process::geteuid().is_root() {
-        return test_kit::skip("only root can change the owner of a file");
-    }
+    test_kit::require_root();
     let dir = public_directory();
     write_password(dir.path());
     let data = dir.path().join("node1/data");

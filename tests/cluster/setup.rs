@@ -89,6 +89,7 @@ fn join_both(site: &Site, line: &str) {
 }
 
 #[test]
+#[ignore = "needs HAProxy"]
 fn three_commands_make_a_cluster() {
     let site = Site::new();
     let setup = waiting(&site);
@@ -244,10 +245,10 @@ fn both_keys_of_a_tz4_baker_are_found_in_its_wallet() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_key_goes_from_hsm_to_hsm_if_it_may_be_copied() {
-    let (mut site, Some(module)) = (Site::new(), softhsm()) else {
-        return;
-    };
+    let module = softhsm();
+    let mut site = Site::new();
     site.names.push(("$MODULE", module.display().to_string()));
     for machine in 1..=3 {
         let token = "mkdir hsm; echo \"directories.tokendir = $PWD/hsm\" >hsm.conf; softhsm2-util --init-token --free --label t --so-pin 0000";

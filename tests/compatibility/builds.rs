@@ -16,12 +16,10 @@ pub(crate) fn release_build(commit: &str) -> PathBuf {
         panic!("{commit} is missing from RELEASES in the Makefile");
     };
 
-    if !build.exists() {
-        test_kit::cannot_run("git lacks the commits of earlier versions; use a full clone");
-    }
+    test_kit::require("the Git history", build.exists());
     build
 }
 
 fn set_by_make(variable: &str) -> String {
-    env::var(variable).unwrap_or_else(|_| test_kit::cannot_run("only `make test-all` compiles earlier versions"))
+    test_kit::require_some("the earlier releases that `make test-all` builds", env::var(variable).ok())
 }

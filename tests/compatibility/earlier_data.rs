@@ -15,6 +15,9 @@ use crate::cluster::replace_nodes::new_node;
 use crate::support::world::{CHAIN, CURVES, PATIENCE, World, attestation, plan};
 use test_kit::releases::{self, releases};
 
+/// Its data has to pass through every migration.
+const OLDEST_RELEASE: &str = "5d0fd31";
+
 /// Unpacks the nodes of a version, and moves them to free ports.
 fn unpack(release: &Path, dir: &Path) {
     releases::unpack(release, dir);
@@ -27,42 +30,52 @@ fn unpack(release: &Path, dir: &Path) {
 }
 
 #[tokio::test]
-async fn the_data_of_every_released_version_signs_on_r34() {
-    for release in releases() {
-        println!("{}", release.display());
-        let mut world = World::stopped(plan(&CURVES), |dir| unpack(&release, dir)).await;
-        (1..=3).for_each(|id| world.start(id));
-        for (node, peer) in [(1, 2), (1, 3), (2, 3)] {
-            let (peer, address) = (peer, format!("127.0.0.1:{}", world.node(peer).ports().peers));
-            let words = ["cluster", "address", &peer.to_string(), &address];
-            let set = || async { world.node(node).run(&words).await.map_err(|error| error.to_string()) };
-            wait_for("a node to start", PATIENCE, set).await.unwrap();
-        }
-        world.ready().await;
-        keeps_its_watermarks(&world, &backup(&world)).await;
-        signs_on(&world).await;
-        let all_compared = || async {
-            let mut applied = BTreeSet::new();
-            for id in 1..=3 {
-                let status = world.cluster.status(id).await;
-                let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
-                applied.extend(nodes.iter().map(|node| node.applied));
-            }
-            match applied.len() {
-                1 => Ok(()),
-                _ => Err(format!("{applied:?}")),
-            }
-        };
-        let compared = wait_for("the nodes to compare their states", PATIENCE, all_compared);
-        compared.await.unwrap();
-        // A node whose state differs from that of the others has stopped.
-        world.ready().await;
-        signs_on(&world).await;
-        let new = new_node(&world, 4).await;
-        let replace = ["cluster", "replace", "3", &new.member, "--yes"];
-        let output = world.quorate(1, &replace).await;
-        assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
+async fn the_data_of_the_oldest_release_signs_on_r34() {
+    start_from(&releases().into_iter().find(|release| release.ends_with(OLDEST_RELEASE)).unwrap()).await;
+}
+
+#[tokio::test]
+async fn the_data_of_every_later_release_signs_on_r34() {
+    for release in releases().iter().filter(|release| !release.ends_with(OLDEST_RELEASE)) {
+        start_from(release).await;
     }
+}
+
+/// Starts a cluster on a release's data, checks its watermarks, signs, and then replaces a node.
+async fn start_from(release: &Path) {
+    println!("{}", release.display());
+    let mut world = World::stopped(plan(&CURVES), |dir| unpack(release, dir)).await;
+    (1..=3).for_each(|id| world.start(id));
+    for (node, peer) in [(1, 2), (1, 3), (2, 3)] {
+        let address = format!("127.0.0.1:{}", world.node(peer).ports().peers);
+        let words = ["cluster", "address", &peer.to_string(), &address];
+        let set = || async { world.node(node).run(&words).await.map_err(|error| error.to_string()) };
+        wait_for("a node to start", PATIENCE, set).await.unwrap();
+    }
+    world.ready().await;
+    keeps_its_watermarks(&world, &backup(&world)).await;
+    signs_on(&world).await;
+    let all_compared = || async {
+        let mut applied = BTreeSet::new();
+        for id in 1..=3 {
+            let status = world.cluster.status(id).await;
+            let nodes = status.map_err(|error| error.to_string())?.facts.nodes;
+            applied.extend(nodes.iter().map(|node| node.applied));
+        }
+        match applied.len() {
+            1 => Ok(()),
+            _ => Err(format!("{applied:?}")),
+        }
+    };
+    let compared = wait_for("the nodes to compare their states", PATIENCE, all_compared);
+    compared.await.unwrap();
+    // A node whose state differs from that of the others has stopped.
+    world.ready().await;
+    signs_on(&world).await;
+    let new = new_node(&world, 4).await;
+    let replace = ["cluster", "replace", "3", &new.member, "--yes"];
+    let output = world.quorate(1, &replace).await;
+    assert!(output.ends_with("1 of 3 nodes may fail now"), "{output}");
 }
 
 /// Reads the backup that was written shortly before the end.

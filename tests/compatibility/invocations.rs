@@ -13,6 +13,7 @@ macro_rules! release_scripts {
     ($($test:ident: $script:literal at $commit:literal,)*) => {
         mod current_build_passes {
             $(#[test]
+            #[ignore = "needs Node.js and user namespaces"]
             fn $test() {
                 super::run_script(concat!("invocations/", $script), super::quorate().as_ref());
             })*
@@ -20,6 +21,7 @@ macro_rules! release_scripts {
 
         mod release_passes {
             $(#[test]
+            #[ignore = "needs earlier releases, Node.js and user namespaces"]
             fn $test() {
                 super::run_script(concat!("invocations/", $script), &super::release_build($commit));
             })*
@@ -35,6 +37,7 @@ release_scripts! {
 }
 
 #[test]
+#[ignore = "needs Node.js and user namespaces"]
 fn risky_invocations_warn_and_a_signer_with_our_key_fails_the_check() {
     run_script("compatibility/invocations/warnings.sh", quorate().as_ref());
 }
@@ -44,9 +47,7 @@ fn run_script(script: &str, program: &Path) {
     for tool in ["curl", "ip", "node", "script"] {
         test_kit::need(tool);
     }
-    if !in_namespaces("true").status().unwrap().success() {
-        test_kit::cannot_run("this user cannot create network and PID namespaces");
-    }
+    test_kit::require("user namespaces", in_namespaces("true").status().unwrap().success());
 
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests");
     let dir = directory();

@@ -15,6 +15,7 @@ use crate::keys::two_bakers::{Baker, shows};
 use crate::support::world::{PATIENCE, World, level_round, more, plan, quorate};
 
 #[tokio::test]
+#[ignore = "needs earlier releases"]
 async fn a_rolling_upgrade_loses_no_request_r34() {
     for earlier in &rolling_upgrade_builds() {
         for leader_first in [true, false] {
@@ -24,6 +25,7 @@ async fn a_rolling_upgrade_loses_no_request_r34() {
 }
 
 #[tokio::test]
+#[ignore = "needs earlier releases"]
 async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
     let earlier = release_build("31c1fa0");
     let mut world = World::create(Plan { program: earlier.clone(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await;

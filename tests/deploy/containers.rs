@@ -48,6 +48,7 @@ fn validated(deploy: &Path) -> (Value, Value) {
 }
 
 #[tokio::test]
+#[ignore = "needs promtool, python3 and two validators from PyPI"]
 async fn the_container_files_are_valid_and_fit_the_node() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let (compose, kubernetes) = validated(&deploy);

@@ -55,10 +55,9 @@ impl Machine {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_node_starts_alone_after_a_power_cut() {
-    let Some(mut machine) = Machine::new(NODE) else {
-        return;
-    };
+    let mut machine = Machine::new(NODE);
     let settings = "[Service]\nReadWritePaths=-/mnt/second\n";
     machine.write("etc/systemd/system/quorate.service.d/test.conf", settings);
     machine.boot("basic.target").await;
@@ -104,12 +103,11 @@ async fn a_node_starts_alone_after_a_power_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn systemd_leaves_only_nodes_off_that_must_not_run() {
     let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n[[keystore]]\nbackend = \"file\"\n\
                 password_credential = \"keys\"\n";
-    let Some(mut machine) = Machine::new(node) else {
-        return;
-    };
+    let mut machine = Machine::new(node);
     let settings = "[Service]\nExecStopPost=\nLoadCredential=keys:/mnt/keys/password\n";
     machine.write("etc/systemd/system/quorate.service.d/test.conf", settings);
     machine.boot("basic.target").await;
@@ -150,11 +148,10 @@ async fn systemd_leaves_only_nodes_off_that_must_not_run() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn systemd_waits_after_an_error_but_not_after_a_kill() {
     let node = "data_dir = \"/var/lib/quorate\"\n[peers]\nlisten = \"127.0.0.1:7101\"\n";
-    let Some(mut machine) = Machine::new(node) else {
-        return;
-    };
+    let mut machine = Machine::new(node);
     machine.boot("basic.target").await;
     machine.run(&format!("{MOUNT}mount node /var/lib/quorate"));
     machine.quorate("init").await;

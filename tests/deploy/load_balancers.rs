@@ -213,11 +213,13 @@ async fn no_request_is_lost(program: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs HAProxy"]
 async fn haproxy_loses_no_request() {
     no_request_is_lost("haproxy").await;
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn nginx_loses_no_request() {
     no_request_is_lost("nginx").await;
 }
@@ -257,11 +259,13 @@ async fn the_next_request_works_after_all_nodes_failed(program: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs HAProxy"]
 async fn haproxy_never_gives_up_on_all_nodes() {
     the_next_request_works_after_all_nodes_failed("haproxy").await;
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn nginx_never_gives_up_on_all_nodes() {
     the_next_request_works_after_all_nodes_failed("nginx").await;
 }
@@ -281,11 +285,13 @@ async fn the_answer_is_502_while_all_nodes_hang(program: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs HAProxy"]
 async fn haproxy_answers_502_while_all_nodes_hang() {
     the_answer_is_502_while_all_nodes_hang("haproxy").await;
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn nginx_answers_502_while_all_nodes_hang() {
     the_answer_is_502_while_all_nodes_hang("nginx").await;
 }
@@ -349,11 +355,13 @@ async fn a_request_with_a_late_body_is_repeated(program: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs HAProxy"]
 async fn haproxy_repeats_a_request_with_a_late_body() {
     a_request_with_a_late_body_is_repeated("haproxy").await;
 }
 
 #[tokio::test]
+#[ignore = "needs nginx"]
 async fn nginx_repeats_a_request_with_a_late_body() {
     a_request_with_a_late_body_is_repeated("nginx").await;
 }
@@ -379,11 +387,13 @@ async fn late_names_are_found(program: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs dnsmasq and HAProxy"]
 async fn haproxy_finds_nodes_when_dns_starts_late() {
     late_names_are_found("haproxy").await;
 }
 
 #[tokio::test]
+#[ignore = "needs dnsmasq and nginx"]
 async fn nginx_finds_nodes_when_dns_starts_late() {
     late_names_are_found("nginx").await;
 }

@@ -18,6 +18,7 @@ use crate::support::world::{PATIENCE, directory, quorate};
 const EXPOSURE_MAX: &str = "--threshold=20";
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_units_and_their_sandbox() {
     let dir = directory();
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
@@ -25,7 +26,7 @@ fn systemd_accepts_the_units_and_their_sandbox() {
     for name in ["quorate.service", "quorate-backup.service", "quorate-backup.timer"] {
         let text = fs::read_to_string(deploy.join(name)).unwrap();
         // systemd checks that the program exists, and the manual page.
-        let text = text.replace("/usr/bin/quorate", quorate()).replace("Documentation=man:", "#");
+        let text = text.replace("/usr/bin/quorate", &format!("{:?}", quorate())).replace("Documentation=man:", "#");
         let unit = dir.path().join(name);
         fs::write(&unit, text).unwrap();
         units.push(unit);

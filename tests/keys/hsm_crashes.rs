@@ -27,6 +27,7 @@ enum Point {
 const POINTS: [Point; 4] = [Point::BeforeTheToken, Point::AfterTheToken, Point::BeforeRecord, Point::AfterRecord];
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn one_signature_is_released_wherever_the_leader_dies_r31() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     every_point(&mut shimmed).await;
@@ -34,6 +35,7 @@ async fn one_signature_is_released_wherever_the_leader_dies_r31() {
 
 /// While keys move from files to tokens: two nodes have them in tokens, one still in files.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn one_signature_is_released_with_tokens_and_key_files_r31() {
     let mut shimmed = Shimmed::with(&[1, 2], &CURVES, "recorded", "").await;
     every_point(&mut shimmed).await;
@@ -47,6 +49,7 @@ fn deterministic(hash: &str) -> [&str; 6] {
 /// A token would sign a retry differently. So a key in the token of any node cannot be
 /// `deterministic`, whichever node runs the command.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
     let shimmed = Shimmed::with(&[1], &CURVES, "recorded", "").await;
     let world = &shimmed.world;
@@ -68,6 +71,7 @@ async fn a_key_in_a_token_cannot_be_set_to_deterministic_r31() {
 /// If a node has such a key anyway, it does not sign with it and says why. The nodes with files
 /// lead and sign.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_token_does_not_sign_with_a_deterministic_key_r31() {
     let mut shimmed = Shimmed::with(&[1], &CURVES, "recorded", "").await;
     let world = &mut shimmed.world;

@@ -18,6 +18,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Another node becomes leader. When the token returns, it is used again without a restart.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
     let shimmed = Shimmed::everywhere(&CURVES).await;
     let world = &shimmed.world;
@@ -58,6 +59,7 @@ async fn no_request_is_lost_when_the_leaders_token_disappears_r30() {
 
 /// The next leader answers the request before its deadline.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_request_gets_an_answer_while_its_token_hangs_r30() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
@@ -77,6 +79,7 @@ async fn a_request_gets_an_answer_while_its_token_hangs_r30() {
 /// The same leader answers the request after a crash, a lost session, a failed device, and an error
 /// after the signature was made.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn one_module_failure_only_delays_a_request_r28() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     let failures = [
@@ -105,6 +108,7 @@ async fn one_module_failure_only_delays_a_request_r28() {
 
 /// The next leader signs, or the same token after its keys have signed a challenge.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn an_invalid_signature_is_never_released_r29() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     for curve in CURVES {
@@ -127,6 +131,7 @@ async fn an_invalid_signature_is_never_released_r29() {
 /// It tries the wrong PIN once, even after restarts. When the PIN is corrected, it signs again
 /// without a restart.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_node_with_a_rejected_pin_stays_in_the_cluster_r28() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
@@ -168,6 +173,7 @@ async fn wait_for_pin_error(world: &World, start: usize) {
 
 /// For example, a network HSM that starts late. The node repeats the connection, but not the PIN.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_node_waits_for_a_token_that_starts_late_r28() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);
@@ -194,6 +200,7 @@ async fn a_node_waits_for_a_token_that_starts_late_r28() {
 
 /// For example, all nodes share an HSM that restarts. octez repeats a request only after 502.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_restart_of_all_tokens_loses_no_request_r30() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let (key, level_round) = (shimmed.world.key(Curve::P256), shimmed.world.next_level_round());
@@ -226,6 +233,7 @@ async fn a_restart_of_all_tokens_loses_no_request_r30() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_request_fails_with_a_reason_if_no_token_is_left() {
     let mut shimmed = Shimmed::everywhere(&[Curve::P256]).await;
     let key = shimmed.world.key(Curve::P256);

@@ -34,6 +34,7 @@ impl Shimmed {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn every_key_signs_again_after_all_hsms_were_away_r28() {
     let mut shimmed = Shimmed::everywhere(&CURVES).await;
     let keys = shimmed.world.cluster.keys().to_vec();
@@ -75,6 +76,7 @@ async fn every_key_signs_again_after_all_hsms_were_away_r28() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn an_idle_follower_notices_that_its_hsm_hangs_r30() {
     let shimmed = Shimmed::everywhere(&CURVES).await;
     let (world, leader) = (&shimmed.world, shimmed.world.leader().await);

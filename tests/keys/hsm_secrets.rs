@@ -9,6 +9,7 @@ use crate::support::shimmed::Shimmed;
 use crate::support::world::attestation;
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn the_pin_is_in_no_argument_environment_or_log_r32() {
     let settings = "log.level = \"trace\"";
     let mut shimmed = Shimmed::with(&[1, 2, 3], &[Curve::P256], "recorded", settings).await;

@@ -33,8 +33,9 @@ fn files(dir: &Path, all: &mut Vec<PathBuf>) {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn three_nodes_with_hsms_get_four_keys() {
-    let Some(module) = softhsm() else { return };
+    let module = softhsm();
     let mut world = World::of(&[Curve::Ed25519]).await;
     let ceremony = Ceremony::new(&world);
     ceremony.run(&mut world, &module).await;

@@ -221,6 +221,7 @@ async fn a_cluster_keeps_signing_while_its_key_becomes_shared() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn an_hsm_seals_a_share() {
     let plan = Plan { settings: SETTINGS, tokens: vec![2], ..plan(&[]) };
     let mut world = World::create(plan, |_node| {}).await;

@@ -18,10 +18,9 @@ fn read(path: &Path) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_command_does_not_try_a_rejected_pin_again_r28() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     let generate = ["key", "generate", "p256", "--keystore", "2"];
     node.write("pin", "another");
     let refused = node.run(&generate, "").await;
@@ -39,10 +38,9 @@ async fn a_command_does_not_try_a_rejected_pin_again_r28() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn simultaneous_commands_try_a_wrong_pin_once_r28() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     node.write("pin", "another");
     let generate = ["key", "generate", "p256", "--keystore", "2"];
     let run = || node.run(&generate, "");
@@ -55,10 +53,9 @@ async fn simultaneous_commands_try_a_wrong_pin_once_r28() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn only_a_sealed_file_that_opens_is_replaced() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let seal = ["key", "seal"];
     let first = node.run(&seal, &spelt(&secret)).await;
@@ -86,10 +83,9 @@ async fn only_a_sealed_file_that_opens_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_failed_seal_keeps_the_old_sealed_file() {
-    let Some(mut node) = StoppedNode::new().await else {
-        return;
-    };
+    let mut node = StoppedNode::new().await;
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let first = node.run(&["key", "seal"], &spelt(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
@@ -107,10 +103,9 @@ async fn a_failed_seal_keeps_the_old_sealed_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn simultaneous_first_seals_create_one_sealing_key() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     let secrets = [Curve::Bls12_381, Curve::Ed25519, Curve::P256].map(|curve| SecretKey::generate(curve).unwrap());
     let [one, two, three] = secrets.each_ref().map(spelt);
     let seal = |input| node.run(&["key", "seal"], input);
@@ -124,10 +119,9 @@ async fn simultaneous_first_seals_create_one_sealing_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn simultaneous_imports_create_one_key() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     let secret = spelt(&SecretKey::generate(Curve::P256).unwrap());
     let import = ["key", "import", "--keystore", "2", "--label", "baker"];
     let run = || node.run(&import, &secret);
@@ -139,10 +133,9 @@ async fn simultaneous_imports_create_one_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn the_same_command_finishes_an_import_that_was_killed() {
-    let Some(mut node) = StoppedNode::new().await else {
-        return;
-    };
+    let mut node = StoppedNode::new().await;
     let faults = node.shim();
     let mut rule = FaultRule::new("C_CreateObject", FaultAction::Crash).times(1);
     rule.skip = 1;
@@ -159,10 +152,9 @@ async fn the_same_command_finishes_an_import_that_was_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_wrong_token_gets_no_sealing_key_beside_old_files() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();
     let first = node.run(&["key", "seal"], &spelt(&secret)).await;
     assert_eq!(first.exit, 0, "{first:?}");
@@ -176,10 +168,9 @@ async fn a_wrong_token_gets_no_sealing_key_beside_old_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_replaced_copy_request_gets_no_key() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     let generate = ["key", "generate", "p256", "--keystore", "2", "--copyable"];
     let made = node.run(&generate, "").await;
     let key = made.out.split(' ').next().unwrap().to_owned();
@@ -199,10 +190,9 @@ async fn a_replaced_copy_request_gets_no_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn token_options_are_an_error_without_a_token() {
-    let Some(node) = StoppedNode::new().await else {
-        return;
-    };
+    let node = StoppedNode::new().await;
     let secret = spelt(&SecretKey::generate(Curve::Bls12_381).unwrap());
     for (words, exit, says) in [
         (&["key", "generate", "p256", "--copyable"][..], 64, "--keystore"),
@@ -222,10 +212,9 @@ async fn token_options_are_an_error_without_a_token() {
 
 /// R34. OpenSSL writes this file, so the test fails if format 2 changes.
 #[tokio::test]
+#[ignore = "needs SoftHSM, openssl and pkcs11-tool"]
 async fn a_sealed_file_of_format_2_opens_r34() {
-    let Some(mut node) = StoppedNode::new().await else {
-        return;
-    };
+    let mut node = StoppedNode::new().await;
     let no_aes = FaultAction::Return("CKR_FUNCTION_FAILED".into());
     node.shim().add("no-aes", &FaultRule::new("C_GenerateKey", no_aes));
     let secret = SecretKey::generate(Curve::Bls12_381).unwrap();

@@ -39,8 +39,8 @@ fn step(words: &str) -> &'static str {
     block_after(concat!(include_str!("../../docs/keys.md"), include_str!("../../docs/hsm.md")), words)
 }
 
-async fn installed() -> Option<Machine> {
-    let mut machine = Machine::new(NODE)?;
+async fn installed() -> Machine {
+    let mut machine = Machine::new(NODE);
     machine.write("shell", &format!("{SHELL}export {DEVICE}"));
     machine.write("etc/machine-id", &format!("{:032}\n", 1));
     machine.write("etc/systemd/system.conf", &format!("[Manager]\nManagerEnvironment={DEVICE}\n"));
@@ -49,7 +49,7 @@ async fn installed() -> Option<Machine> {
     machine.run(INSTALL);
     let member = machine.run("quorate init && systemctl start quorate");
     machine.quorate(&format!("cluster bootstrap --single {member}")).await;
-    Some(machine)
+    machine
 }
 
 impl Machine {
@@ -73,10 +73,9 @@ impl Machine {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn key_files_are_locked_to_the_tpm_r32() {
-    let Some(machine) = installed().await else {
-        return;
-    };
+    let machine = installed().await;
     machine.store(Curve::Bls12_381, "quorate key import");
     let create = step("### 1. Create the password");
     let give = step("### 2. Re-encrypt");
@@ -95,10 +94,9 @@ async fn key_files_are_locked_to_the_tpm_r32() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
-    let Some(machine) = installed().await else {
-        return;
-    };
+    let machine = installed().await;
     for words in ["### 1. Store the PIN", "**For a TPM", "### 3. Create a token", "### 4. Add"] {
         machine.paste(step(words));
     }
@@ -110,10 +108,9 @@ async fn a_tpm_seals_a_tz4_key_and_signs_with_tz3_keys() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn an_hsm_gets_keys_in_every_way_of_the_page() {
-    let Some(machine) = installed().await else {
-        return;
-    };
+    let machine = installed().await;
     for words in ["### 1. Store the PIN", "**For SoftHSM", "### 3. Create a token", "### 4. Add", "### 1. Generate"] {
         machine.paste(step(words));
     }

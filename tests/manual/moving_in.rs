@@ -76,10 +76,9 @@ fn move_back(bakery: &Bakery) {
 
 /// The packages of Tzinit: a system service with HTTP, on the port that the load balancer takes.
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_tz4_baker_moves_in_and_back_r42() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let [(one, first), (two, second)] = [Curve::Bls12_381; 2].map(key);
     bakery.service("etc/systemd/system", "octez-signer launch http signer", "User=tzsigner");
     bakery.wallet("var/tzsigner/.tezos-signer", &[local("baker", &one), local("dal", &two)]);
@@ -106,10 +105,9 @@ async fn a_tz4_baker_moves_in_and_back_r42() {
 
 /// The packages of Octez: a user service with a TCP socket, which requires authentication.
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let [(baker, hash), (auth, _)] = [Curve::Ed25519; 2].map(key);
     bakery.service("home/alice/.config/systemd/user", "octez-signer launch socket signer", "");
     bakery.wallet("home/alice/.tezos-signer", &[local("baker", &baker)]);
@@ -133,10 +131,9 @@ async fn a_tz1_baker_with_an_authorized_key_moves_in_r42() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let [(baker, hash), (payouts, other)] = [Curve::Ed25519, Curve::Secp256k1].map(key);
     bakery.service("etc/systemd/system", "octez-signer launch http signer", "User=tzsigner");
     bakery.wallet(WALLET, &[local("payouts", &payouts), local("baker", &baker)]);
@@ -189,10 +186,9 @@ fn prepare_keys(bakery: &Bakery) -> [(&'static str, SecretKey); 2] {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_with_a_ledger_gets_new_keys() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let ((baker, hash), new) = (key(Curve::Ed25519), prepare_keys(&bakery));
     bakery.wallet(WALLET, &[("baker", &baker, "ledger://a-b-c-d/ed25519/0h/0h".to_owned())]);
     bakery.start("packages", &hash).await;
@@ -201,10 +197,9 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let ((baker, hash), new) = (key(Curve::P256), prepare_keys(&bakery));
     bakery.wallet(WALLET, &[local("baker", &baker)]);
     bakery.start("packages", &hash).await;

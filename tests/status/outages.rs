@@ -184,6 +184,7 @@ fn seconds(scrapes: usize) -> i64 {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn each_outage_wakes_the_operator_once_and_soon() {
     let found = thread::scope(|scope| {
         let runs = [1, MINUTE].map(|every| scope.spawn(move || alerts(every)));

@@ -62,6 +62,7 @@ async fn shows(world: &World, id: u64, name: &str, text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium and SoftHSM"]
 async fn the_page_says_whether_the_cluster_signs_and_what_to_do() {
     let plan = Plan { signatures: "recorded", tokens: vec![1], ..plan(&[Curve::P256]) };
     let mut world = World::create(plan, |_node| {}).await;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
-use test_kit::{skip, wait_for};
+use test_kit::wait_for;
 
 use crate::support::world::{PATIENCE, directory, quorate};
 
@@ -48,12 +48,10 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Installs a machine with `quorate.service` and this `node.toml`.
-    pub(crate) fn new(node_toml: &str) -> Option<Self> {
-        let is_root = rustix::process::geteuid().is_root();
-        if !is_root || Command::new("systemd-nspawn").arg("--version").output().is_err() {
-            skip("only root can start a machine, with systemd-nspawn");
-            return None;
-        }
+    pub(crate) fn new(node_toml: &str) -> Self {
+        test_kit::require_root();
+        test_kit::need("systemd-nspawn");
+
         let dir = directory();
         for name in ["root", "volumes"] {
             fs::create_dir(dir.path().join(name)).unwrap();
@@ -69,7 +67,7 @@ impl Machine {
         let unit = fs::read_to_string(unit).unwrap();
         machine.write("etc/systemd/system/quorate.service", &unit);
         machine.write("etc/quorate/node.toml", node_toml);
-        Some(machine)
+        machine
     }
 
     /// Writes a file that the machine has from its next start on.

@@ -45,7 +45,8 @@ impl Shimmed {
             drop(FaultRules::new(faults(base.path(), *id)));
         }
         let use_shim = |node: &NodeProcess| {
-            let (softhsm, faults) = (softhsm().unwrap(), faults(base.path(), node.id()));
+            let softhsm = softhsm().unwrap();
+            let faults = faults(base.path(), node.id());
             let variables = format!("{MODULE} = {softhsm:?}, {FAULTS} = {faults:?}, SOFTHSM2_CONF =");
             let shim = format!("module = {:?}", shim().unwrap());
             let text = fs::read_to_string(node.config()).unwrap();

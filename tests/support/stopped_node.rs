@@ -35,15 +35,15 @@ pub(crate) struct CommandOutput {
 }
 
 impl StoppedNode {
-    pub(crate) async fn new() -> Option<Self> {
-        let node = Self { dir: directory(), module: softhsm()?, environment: BTreeMap::new() };
+    pub(crate) async fn new() -> Self {
+        let node = Self { dir: directory(), module: softhsm(), environment: BTreeMap::new() };
         node.initialize("one").await;
         node.write("pin", PIN);
         node.write("password", "a password");
         node.configure("one");
         let made = node.run(&["init"], "").await;
         assert_eq!(made.exit, 0, "{made:?}");
-        Some(node)
+        node
     }
 
     /// Uses the shim from the next command on.
@@ -126,10 +126,6 @@ impl StoppedNode {
 }
 
 /// Finds SoftHSM. Skips the test without it.
-pub(crate) fn softhsm() -> Option<PathBuf> {
-    let found = shim_faults::softhsm();
-    if found.is_none() {
-        test_kit::skip("SoftHSM is not installed");
-    }
-    found
+pub(crate) fn softhsm() -> PathBuf {
+    test_kit::require_some("SoftHSM", shim_faults::softhsm())
 }

@@ -13,13 +13,9 @@ use client::{Client, ClientError};
 use tempfile::TempDir;
 use test_kit::wait_for;
 use tezos::{ChainId, Curve, Kind, Level, LevelRound, PublicKey, Round, Signature};
-use tokio::sync::{Mutex, MutexGuard};
 
 use crate::support::checker::Checker;
 use crate::support::raw;
-
-/// Runs one cluster at a time under plain `cargo test`, which knows nothing about their load.
-static TURN: Mutex<()> = Mutex::const_new(());
 
 pub(crate) const CHAIN: ChainId = ChainId(*b"test");
 
@@ -32,9 +28,8 @@ pub(crate) struct World {
     pub(crate) cluster: Cluster,
     pub(crate) checker: Arc<Checker>,
     level: u32,
-    // **Invariant:** these are dropped in this order, after the cluster.
+    // **Invariant:** the directory is dropped after the cluster.
     dir: TempDir,
-    _turn: MutexGuard<'static, ()>,
 }
 
 /// The result of a request.
@@ -86,21 +81,14 @@ impl World {
 
     /// Creates the files of a cluster in a new directory, but for those that `fill` writes there.
     pub(crate) async fn stopped(plan: Plan, fill: impl FnOnce(&Path)) -> Self {
-        if !plan.tokens.is_empty() && shim_faults::softhsm().is_none() {
-            test_kit::cannot_run("SoftHSM is not installed");
+        if !plan.tokens.is_empty() {
+            test_kit::require_some("SoftHSM", shim_faults::softhsm());
         }
-        let turn = TURN.lock().await;
         let dir = directory();
         fill(dir.path());
         let plan = Plan { dir: dir.path().canonicalize().unwrap(), ..plan };
         let created = Cluster::create(&plan).await;
-        Self {
-            cluster: created.unwrap_or_else(|error| panic!("{error}")),
-            checker: Arc::default(),
-            level: 1,
-            dir,
-            _turn: turn,
-        }
+        Self { cluster: created.unwrap_or_else(|error| panic!("{error}")), checker: Arc::default(), level: 1, dir }
     }
 
     pub(crate) fn dir(&self) -> &Path {

@@ -43,6 +43,14 @@ pub(crate) enum Need {
 pub(crate) const LIMIT: Duration = Duration::from_secs(480);
 
 impl Need {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Fuse => "FUSE",
+            Self::Root => "root",
+            Self::File(_, package) => package,
+        }
+    }
+
     /// Returns what is missing; `None` if the machine has it.
     pub(crate) fn missing(self) -> Option<String> {
         match self {

@@ -1,5 +1,5 @@
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Returns the directory for results: `QUORATE_CHAOS_OUT`, or `chaos` in the target directory.
 pub fn results_dir() -> PathBuf {
@@ -8,6 +8,7 @@ pub fn results_dir() -> PathBuf {
     }
     // target/debug/quorate-chaos, or target/debug/deps/simulation-0123456789abcdef
     let program = env::current_exe().unwrap_or_default();
-    let target = program.ancestors().find(|directory| directory.join("CACHEDIR.TAG").exists());
-    target.map_or_else(env::temp_dir, PathBuf::from).join("chaos")
+    // Every profile's directory contains Cargo's lock file.
+    let profile = program.ancestors().find(|directory| directory.join(".cargo-lock").exists());
+    profile.and_then(Path::parent).map_or_else(env::temp_dir, PathBuf::from).join("chaos")
 }

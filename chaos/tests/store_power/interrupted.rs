@@ -12,15 +12,14 @@ use crate::{Machine, Running, TURN, look};
 use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn an_interrupted_init_is_refused_or_completed_r9() {
     let _turn = TURN.lock().await;
     for (when, survival) in
         [(When::Before, Survival::Drop), (When::After, Survival::Random), (When::Before, Survival::Keep)]
     {
         for number in 1.. {
-            let Some(machine) = Machine::start(Options::strict()) else {
-                return;
-            };
+            let machine = Machine::start(Options::strict());
             machine.control.cut_at_fsync(number, when);
             let (status, heard) = Running::start(&machine.path(), "create").wait();
             if machine.control.is_cut().is_none() {
@@ -54,6 +53,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
     let _turn = TURN.lock().await;
     let released = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -68,9 +68,7 @@ async fn a_power_cut_during_a_conversion_loses_nothing_r34() {
         [(When::Before, Survival::Drop), (When::After, Survival::Random), (When::Before, Survival::Keep)]
     {
         for number in (1..).step_by(6) {
-            let Some(machine) = Machine::start(Options::strict()) else {
-                return;
-            };
+            let machine = Machine::start(Options::strict());
             copy(&old, &machine.path());
             machine.control.cut_at_fsync(number, when);
             let (status, _) = Running::start(&machine.path(), "open").wait();

@@ -62,7 +62,8 @@ fn entry(term: u64, index: u64) -> Entry {
 /// Runs a store until the power is cut. Does nothing unless another test has started it. Takes snapshots
 /// and purges like a node, and prints each acknowledged vote and entry.
 #[tokio::test]
-async fn child() {
+#[ignore = "only runs as a child of other tests"]
+async fn subprocess_main() {
     let Ok(directory) = env::var(DIRECTORY) else {
         return;
     };
@@ -120,7 +121,7 @@ impl Running {
     fn start(directory: &Path, job: &str) -> Self {
         let mut command = Command::new(env::current_exe().unwrap());
         command
-            .args(["--exact", "child", "--nocapture", "--test-threads=1"])
+            .args(["--exact", "--ignored", "subprocess_main", "--nocapture", "--test-threads=1"])
             .env(DIRECTORY, directory)
             .env(JOB, job)
             .stdout(Stdio::piped())
@@ -164,14 +165,11 @@ struct Machine {
 }
 
 impl Machine {
-    fn start(options: Options) -> Option<Self> {
-        if let Err(error) = lossyfs::available() {
-            test_kit::skip(&error.to_string());
-            return None;
-        }
+    fn start(options: Options) -> Self {
+        test_kit::require_ok("FUSE", lossyfs::available());
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
-        Some(Self { control: mount.control(), _mount: mount, directory })
+        Self { control: mount.control(), _mount: mount, directory }
     }
 
     fn path(&self) -> PathBuf {
@@ -234,9 +232,7 @@ async fn restarts(options: Options, survivals: &[Survival]) {
     let (mut entries, mut dropped, mut torn, mut nameless) = (0, 0, 0, 0);
     let seeds = env::var(SEEDS).map_or(5, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
-        let Some(machine) = Machine::start(options) else {
-            return;
-        };
+        let machine = Machine::start(options);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         DataDir::create(&machine.path()).unwrap();
         // All rounds use the same disk, so that the power is also cut during recovery.
@@ -275,6 +271,7 @@ async fn restarts(options: Options, survivals: &[Survival]) {
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn power_cuts_lose_nothing_acknowledged_r5() {
     restarts(Options::strict(), &Survival::ALL).await;
 }
@@ -282,17 +279,17 @@ async fn power_cuts_lose_nothing_acknowledged_r5() {
 /// The disk may lose an unsynced sector of the log but keep a later one. RocksDB alone cannot
 /// distinguish that from a damaged record that was synced.
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn a_node_starts_after_a_cut_that_kept_random_writes_r8() {
     restarts(Options::default(), &[Survival::Random]).await;
 }
 
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn a_failed_fsync_ends_the_process_and_loses_nothing_r6() {
     let _turn = TURN.lock().await;
     for number in [1, 2, 3, 5, 8, 13, 40, 41] {
-        let Some(machine) = Machine::start(Options::strict()) else {
-            return;
-        };
+        let machine = Machine::start(Options::strict());
         DataDir::create(&machine.path()).unwrap();
         machine.control.eio_at_fsync(number);
         let (status, heard) = Running::start(&machine.path(), "use").wait();
@@ -306,11 +303,10 @@ async fn a_failed_fsync_ends_the_process_and_loses_nothing_r6() {
 
 /// Proves that these tests would notice a lost entry.
 #[tokio::test]
+#[ignore = "needs FUSE"]
 async fn this_test_notices_a_disk_that_lies() {
     let _turn = TURN.lock().await;
-    let Some(machine) = Machine::start(Options::strict()) else {
-        return;
-    };
+    let machine = Machine::start(Options::strict());
     DataDir::create(&machine.path()).unwrap();
     machine.control.lie(true);
     machine.control.cut_at_fsync(60, When::After);

@@ -5,8 +5,9 @@ use std::time::Duration;
 use node::exit::ExitError;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two checks of a condition.
-const POLL: Duration = Duration::from_millis(5);
+/// The pause between checks grows with the time spent waiting, because most checks cost the nodes CPU time.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_millis(50);
 
 /// The time limit for each step of starting a cluster. Steps take a second or two on an idle machine.
 pub(super) const STEP_MAX: Duration = Duration::from_secs(30);
@@ -48,7 +49,7 @@ where
                 let seconds = limit.as_secs();
                 return Err(ExitError::failed(format!("timed out after {seconds} s waiting for {what}: {instead}")));
             }
-            Err(_) => sleep(POLL).await,
+            Err(_) => sleep(deadline.start.elapsed().mul_f64(0.1).clamp(MIN_PAUSE, MAX_PAUSE)).await,
         }
     }
 }

@@ -19,10 +19,9 @@ use shimmed_token::{READY, ShimmedToken, write};
 use test_kit::wait_for_blocking;
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn without_rules_the_shim_only_forwards() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     assert_eq!(
         token.run_ready(&["slots", "flags", "sign", "verify"]),
         ["slots: 1", "flags: final try false, login required true", "sign: ok", "verify: ok"]
@@ -34,10 +33,9 @@ fn without_rules_the_shim_only_forwards() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_rule_returns_a_code_instead_of_calling_the_device() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     for (function, code, steps, result) in [
         ("C_Sign", "CKR_SESSION_HANDLE_INVALID", ["sign", "sign"], "SessionHandleInvalid"),
         ("C_Sign", "CKR_USER_NOT_LOGGED_IN", ["sign", "sign"], "UserNotLoggedIn"),
@@ -60,10 +58,9 @@ fn a_rule_returns_a_code_instead_of_calling_the_device() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_login_that_a_rule_fails_does_not_reach_the_device() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     for (code, result) in [
         ("CKR_PIN_INCORRECT", "PinIncorrect"),
         ("CKR_PIN_LOCKED", "PinLocked"),
@@ -80,10 +77,9 @@ fn a_login_that_a_rule_fails_does_not_reach_the_device() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_code_is_returned_after_the_device_has_signed() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     let rule = FaultRule::new("C_Sign", FaultAction::ReturnAfter("CKR_DEVICE_ERROR".into()));
     token.faults.add("ambiguous", &rule.times(1));
     assert_eq!(token.run_ready(&["sign", "sign", "verify"]), ["sign: DeviceError", "sign: ok", "verify: ok"]);
@@ -95,10 +91,9 @@ fn a_code_is_returned_after_the_device_has_signed() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_call_is_delayed_and_then_answered() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     token.faults.add("slow", &FaultRule::new("C_Sign", FaultAction::DelayMs(700)).times(1));
     let begun = Instant::now();
     assert_eq!(token.run_ready(&["sign", "verify"]), ["sign: ok", "verify: ok"]);
@@ -107,10 +102,9 @@ fn a_call_is_delayed_and_then_answered() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_call_that_hangs_does_not_block_others() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang).times(1));
     let mut hanging = token.start_probe(&[&READY[..], &["sign"]].concat());
     wait_for_blocking("the hang", Duration::from_secs(60), || token.faults.calls("C_Sign") == 1).unwrap();
@@ -122,11 +116,10 @@ fn a_call_that_hangs_does_not_block_others() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_crash_rule_ends_the_process_with_sigsegv() {
     const SIGSEGV: i32 = 11;
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     token.faults.add("crash", &FaultRule::new("C_Sign", FaultAction::Crash).times(1));
     let steps = [&READY[..], &["sign"]].concat();
     assert_eq!(token.start_probe(&steps).ended().signal(), Some(SIGSEGV));
@@ -135,10 +128,9 @@ fn a_crash_rule_ends_the_process_with_sigsegv() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_rule_can_make_a_signature_invalid() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     token.faults.add("wrong", &FaultRule::new("C_Sign", FaultAction::WrongSignature).times(1));
     assert_eq!(
         token.run_ready(&["sign", "verify", "sign", "verify"]),
@@ -147,20 +139,18 @@ fn a_rule_can_make_a_signature_invalid() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_rule_adds_a_flag_to_those_of_the_token() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     let flag = FaultAction::TokenFlag("CKF_USER_PIN_FINAL_TRY".into());
     token.faults.add("last", &FaultRule::new("C_GetTokenInfo", flag));
     assert_eq!(token.run(&["initialize", "flags"]), ["initialize: ok", "flags: final try true, login required true"]);
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_rule_can_remove_a_token_for_a_while() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     // `initialize` lists the slots with two calls, and each listing has two.
     let rule = FaultRule::new("C_GetSlotList", FaultAction::NoSlots).skip(2).times(2);
     token.faults.add("absent", &rule);
@@ -169,10 +159,9 @@ fn a_rule_can_remove_a_token_for_a_while() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_rule_counts_across_processes_until_it_is_removed() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     token.faults.add("login", &FaultRule::new("C_Login", FaultAction::Return("CKR_PIN_LOCKED".into())).times(3));
     let steps = ["initialize", "open", "login", "login"];
     assert_eq!(token.run(&steps)[2..], ["login: PinLocked", "login: PinLocked"]);
@@ -185,10 +174,9 @@ fn a_rule_counts_across_processes_until_it_is_removed() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn an_invalid_rule_fails_all_calls_and_is_logged() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     write(&token.dir.join("bad.json"), r#"{"function": "C_Sing", "action": "hang"}"#);
     assert_eq!(token.run(&["initialize"]), ["initialize: GeneralError"]);
     let errors = token.faults.errors();
@@ -196,10 +184,9 @@ fn an_invalid_rule_fails_all_calls_and_is_logged() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_module_that_cannot_be_loaded_is_logged() {
-    let Some(mut token) = ShimmedToken::start() else {
-        return;
-    };
+    let mut token = ShimmedToken::start();
     token.module = "/nonexistent/module.so".into();
     assert_eq!(token.run(&["initialize"]), ["initialize: GeneralError"]);
     let errors = token.faults.errors();
@@ -207,10 +194,9 @@ fn a_module_that_cannot_be_loaded_is_logged() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn the_log_never_has_a_pin() {
-    let Some(token) = ShimmedToken::start() else {
-        return;
-    };
+    let token = ShimmedToken::start();
     assert_eq!(token.run(&["initialize", "open", "mistype"])[2], "mistype: PinIncorrect");
     // Without the process id, because that may be 1234.
     for line in token.log().lines() {

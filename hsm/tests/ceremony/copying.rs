@@ -15,10 +15,11 @@ async fn send(tokens: &Tokens, curve: Curve) -> Result<(NewKey, WrappedKey), Hsm
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_copied_and_locked_key_cannot_leave_either_token() {
     // SoftHSM 2.6.1 cannot wrap keys on Ed25519.
     for curve in [Curve::Secp256k1, Curve::P256] {
-        let Some(tokens) = Tokens::new() else { return };
+        let tokens = Tokens::new();
         let (made, package) = send(&tokens, curve).await.unwrap();
         let mut target = tokens.open("to").await;
         let copied = target.receive(package, &made.name).await.unwrap();
@@ -35,16 +36,18 @@ async fn a_copied_and_locked_key_cannot_leave_either_token() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn copying_an_ed25519_key_from_softhsm_is_an_error() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let error = send(&tokens, Curve::Ed25519).await.unwrap_err();
     assert!(error.what.contains("CKR_KEY_NOT_WRAPPABLE"), "{error}");
     assert!(error.what.contains("docs/hsm.md"), "{error}");
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_key_without_copyable_cannot_be_copied() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut source = tokens.create("from").await;
     let made = source.generate(Curve::P256, &named("key"), false).await;
     let request = tokens.create("to").await.request().await.unwrap();
@@ -53,8 +56,9 @@ async fn a_key_without_copyable_cannot_be_copied() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (made, package) = send(&tokens, Curve::P256).await.unwrap();
     let mut other = tokens.create("other").await;
     let own = other.request().await.unwrap();
@@ -67,8 +71,9 @@ async fn a_key_wrapped_for_another_request_cannot_be_unwrapped() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_changed_wrapped_key_is_an_error_and_leaves_nothing() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (made, package) = send(&tokens, Curve::P256).await.unwrap();
     let mut target = tokens.open("to").await;
     let mut wrapping_key = package.clone();
@@ -87,8 +92,9 @@ async fn a_changed_wrapped_key_is_an_error_and_leaves_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_copy_request_can_be_used_once() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (made, package) = send(&tokens, Curve::P256).await.unwrap();
     let mut target = tokens.open("to").await;
     target.receive(package.clone(), &made.name).await.unwrap();

@@ -9,8 +9,9 @@ use tezos::Curve;
 use super::tokens::{Tokens, named};
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn all_files_and_directories_of_a_token_are_fsynced() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     token.generate(Curve::P256, &named("a"), false).await.unwrap();
     let (files, dirs): (Vec<PathBuf>, Vec<PathBuf>) =
@@ -25,8 +26,9 @@ async fn all_files_and_directories_of_a_token_are_fsynced() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn only_the_files_of_one_token_are_fsynced() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let one = tokens.initialize("one").await.unwrap();
     let two = tokens.initialize("two").await.unwrap();
     let first = softhsm_files(&tokens.dir(), &one).unwrap();
@@ -40,8 +42,9 @@ async fn only_the_files_of_one_token_are_fsynced() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_key_that_cannot_be_fsynced_is_an_error() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token: Ceremony = tokens.create("one").await;
     let mut config = tokens.config("one");
     // The module finds its files, but this process does not.

@@ -37,8 +37,9 @@ fn objects(tokens: &Tokens) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn one_failure_leaves_exactly_one_new_key() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     let check = |count| assert_eq!((faults.used("once"), objects(&tokens)), (1, count));
     once_after(&faults, "C_GenerateKeyPair", 0);
@@ -60,8 +61,9 @@ async fn one_failure_leaves_exactly_one_new_key() {
 
 /// Without the request, the wrapped key could not be opened again.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_received_key_stays_if_deleting_its_request_crashes() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     let made = token.generate(Curve::P256, &named("made"), true).await.unwrap();
     let request = token.request().await.unwrap();
@@ -73,8 +75,9 @@ async fn a_received_key_stays_if_deleting_its_request_crashes() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn one_failure_does_not_lead_to_a_weaker_sealing_key() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     for (before, function) in ["C_GenerateKey", "C_Encrypt", "C_Decrypt"].into_iter().enumerate() {
         once_after(&faults, function, 0);
@@ -84,8 +87,9 @@ async fn one_failure_does_not_lead_to_a_weaker_sealing_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn an_outage_is_not_reported_as_a_missing_ability() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     let made = token.generate(Curve::P256, &named("made"), true).await.unwrap();
     let request = token.request().await.unwrap();
@@ -105,8 +109,9 @@ async fn an_outage_is_not_reported_as_a_missing_ability() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_weaker_sealing_key_comes_with_its_reason() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
     let refusal = FaultRule::new("C_GenerateKeyPair", Return("CKR_TEMPLATE_INCONSISTENT".into()));
@@ -119,9 +124,10 @@ async fn a_weaker_sealing_key_comes_with_its_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_failed_login_ends_all_tries_r28() {
     for code in [UNCLEAR, "CKR_PIN_INCORRECT"] {
-        let Some(tokens) = Tokens::new() else { return };
+        let tokens = Tokens::new();
         let (mut token, faults) = open(&tokens).await;
         always(&faults, "C_GenerateKey", Return(UNCLEAR.into()));
         always(&faults, "C_Login", Return(code.into()));
@@ -133,8 +139,9 @@ async fn a_failed_login_ends_all_tries_r28() {
 
 /// Some modules show no keys while their device is away.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_failure_never_deletes_an_old_key_of_that_name() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let (mut token, faults) = open(&tokens).await;
     let old = token.generate(Curve::P256, &named("key"), false).await.unwrap();
     // Three classes of keys, by id and by label.

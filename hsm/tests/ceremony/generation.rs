@@ -7,8 +7,9 @@ use super::tokens::{Tokens, named};
 const CURVES: [Curve; 3] = [Curve::Ed25519, Curve::Secp256k1, Curve::P256];
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_new_key_signs_in_another_process() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     for curve in CURVES {
         let name = named(&curve.to_string());
@@ -21,8 +22,9 @@ async fn a_new_key_signs_in_another_process() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn an_imported_secret_is_in_no_file_r32() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     for curve in CURVES {
         let secret = SecretKey::generate(curve).unwrap();
@@ -37,8 +39,9 @@ async fn an_imported_secret_is_in_no_file_r32() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_taken_name_is_an_error_and_changes_nothing() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     let first = token.generate(Curve::P256, &named("key"), false).await.unwrap();
     let secret = SecretKey::generate(Curve::P256).unwrap();
@@ -57,8 +60,9 @@ async fn a_taken_name_is_an_error_and_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn generating_a_tz4_key_is_an_error_that_suggests_sealing() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     let made = token.generate(Curve::Bls12_381, &named("key"), false).await;
     let error = made.unwrap_err();

@@ -37,8 +37,9 @@ async fn crash_import(tokens: &Tokens, crash: (&str, u64), secret: &SecretKey, l
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_second_import_finishes_one_that_was_killed() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     tokens.initialize("one").await.unwrap();
     let mut names: Vec<NewKey> = Vec::new();
     for curve in [Curve::Ed25519, Curve::Secp256k1, Curve::P256] {
@@ -62,8 +63,9 @@ async fn a_second_import_finishes_one_that_was_killed() {
 
 /// The rest of another import may be the only copy of a key.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn an_import_does_not_touch_another_unfinished_import() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     tokens.initialize("one").await.unwrap();
     let [left, other] = [(); 2].map(|()| SecretKey::generate(Curve::P256).unwrap());
     crash_import(&tokens, CRASHES[1], &left, "key").await;

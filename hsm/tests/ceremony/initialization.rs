@@ -3,8 +3,9 @@
 use super::tokens::Tokens;
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_token_is_never_initialized_twice() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let made = tokens.initialize("one").await.unwrap();
     assert_eq!(made.label, "one");
     tokens.open("one").await;

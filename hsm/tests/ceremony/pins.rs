@@ -37,8 +37,9 @@ impl PinStore for Wrong {
 
 /// A node may open one token twice, for its keys and for the sealed files.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn simultaneous_logins_try_a_wrong_pin_once_r28() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     tokens.initialize("one").await.unwrap();
     let pins = Arc::new(Wrong::default());
     let open = || {

@@ -3,7 +3,6 @@
 use hsm::NewKey;
 use lossyfs::{Control, Mount, Options, Survival};
 use tempfile::TempDir;
-use test_kit::skip;
 use tezos::{Curve, PublicKey, SecretKey};
 
 use super::tokens::{PIN, Tokens, named};
@@ -18,15 +17,12 @@ struct Rig {
 
 impl Rig {
     /// Skips the test without SoftHSM or FUSE.
-    fn start() -> Option<Self> {
-        if let Err(error) = lossyfs::available() {
-            skip(&error.to_string());
-            return None;
-        }
+    fn start() -> Self {
+        test_kit::require_ok("FUSE", lossyfs::available());
         let dir = tempfile::tempdir().unwrap();
         let mount = Mount::start(dir.path(), Options::strict()).unwrap();
-        let tokens = Tokens::in_dir(dir.path().join("tokens"))?;
-        Some(Self { tokens, control: mount.control(), _mount: mount, _dir: dir })
+        let tokens = Tokens::in_dir(dir.path().join("tokens"));
+        Self { tokens, control: mount.control(), _mount: mount, _dir: dir }
     }
 
     /// Cuts the power. Only fsynced data remains.
@@ -44,8 +40,9 @@ impl Rig {
 
 /// A power cut after initializing a token, generating a key, and importing one.
 #[tokio::test]
+#[ignore = "needs SoftHSM and FUSE"]
 async fn a_new_key_survives_an_immediate_power_cut() {
-    let Some(rig) = Rig::start() else { return };
+    let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     rig.cut();
     let mut created = Vec::new();
@@ -72,8 +69,9 @@ async fn a_new_key_survives_an_immediate_power_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM and FUSE"]
 async fn a_copied_key_survives_an_immediate_power_cut() {
-    let Some(rig) = Rig::start() else { return };
+    let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     rig.tokens.initialize("two").await.unwrap();
     let (source, copy) = {
@@ -96,8 +94,9 @@ async fn a_copied_key_survives_an_immediate_power_cut() {
 
 /// This proves that the power cut works, and that fsyncing is needed.
 #[tokio::test]
+#[ignore = "needs SoftHSM and FUSE"]
 async fn a_power_cut_loses_a_key_that_other_programs_made() {
-    let Some(rig) = Rig::start() else { return };
+    let rig = Rig::start();
     rig.tokens.initialize("one").await.unwrap();
     let launch = rig.tokens.launch();
     let made = test_kit::command("pkcs11-tool")

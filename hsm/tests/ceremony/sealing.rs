@@ -7,8 +7,9 @@ use super::tokens::Tokens;
 const SECRET: &[u8] = b"a secret of BLS12-381, which no token signs with";
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_sealed_secret_is_in_no_file_r32() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     token.make_sealing_key("seal").await.unwrap();
     let sealed = token.seal("seal", "tz4", SECRET).await.unwrap();
@@ -22,8 +23,9 @@ async fn a_sealed_secret_is_in_no_file_r32() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_sealed_secret_opens_only_unchanged_in_its_own_token() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     token.make_sealing_key("seal").await.unwrap();
     let sealed = token.seal("seal", "tz4", SECRET).await.unwrap();
@@ -47,8 +49,9 @@ async fn a_sealed_secret_opens_only_unchanged_in_its_own_token() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn sealing_a_secret_twice_gives_different_bytes() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     token.make_sealing_key("seal").await.unwrap();
     let first = token.seal("seal", "tz4", SECRET).await.unwrap();
@@ -56,8 +59,9 @@ async fn sealing_a_secret_twice_gives_different_bytes() {
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_sealing_key_is_created_once() {
-    let Some(tokens) = Tokens::new() else { return };
+    let tokens = Tokens::new();
     let mut token = tokens.create("one").await;
     let missing = token.seal("seal", "tz4", SECRET).await.unwrap_err();
     assert!(missing.what.contains("quorate key seal"), "{missing}");

@@ -9,7 +9,6 @@ use std::time::Duration;
 use hsm::parent::{Ceremony, LaunchConfig, LoginLock, PinStore, Timeouts, TokenConfig, initialize};
 use hsm::{KeyName, Pin, Token, TokenName};
 use tempfile::TempDir;
-use test_kit::skip;
 
 pub(crate) const PIN: &[u8] = b"1234-user";
 pub(crate) const SO_PIN: &[u8] = b"5678-officer";
@@ -44,25 +43,22 @@ impl PinStore for RightPin {
 
 impl Tokens {
     /// Skips the test without SoftHSM.
-    pub(crate) fn new() -> Option<Self> {
+    pub(crate) fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
         Self::with(home.path().join("tokens"), home)
     }
 
     /// Puts the tokens into a new directory.
-    pub(crate) fn in_dir(dir: PathBuf) -> Option<Self> {
+    pub(crate) fn in_dir(dir: PathBuf) -> Self {
         Self::with(dir, tempfile::tempdir().unwrap())
     }
 
-    fn with(dir: PathBuf, home: TempDir) -> Option<Self> {
-        let Some(module) = shim_faults::softhsm() else {
-            skip("SoftHSM is not installed");
-            return None;
-        };
+    fn with(dir: PathBuf, home: TempDir) -> Self {
+        let module = test_kit::require_some("SoftHSM", shim_faults::softhsm());
         fs::create_dir(&dir).unwrap();
         let text = format!("directories.tokendir = {}\nobjectstore.backend = file\n", dir.display());
         fs::write(home.path().join("softhsm2.conf"), text).unwrap();
-        Some(Self { module, dir, home })
+        Self { module, dir, home }
     }
 
     pub(crate) fn dir(&self) -> PathBuf {

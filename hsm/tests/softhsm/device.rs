@@ -13,8 +13,9 @@ use crate::token::{PATIENCE, SIGN, Token, failed, key, signed, signs_again, unti
 const SOON: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_token_that_returns_signs_again_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
     let gone = Instant::now();
@@ -33,8 +34,9 @@ async fn a_token_that_returns_signs_again_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn no_pin_is_tried_before_a_late_token_appears_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     token.take_away();
     let module = token.start_with(token.patient());
     failed(&module, "was not found").await;
@@ -49,8 +51,9 @@ async fn no_pin_is_tried_before_a_late_token_appears_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn the_error_of_a_missing_token_is_reported_once_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     // Each attempt takes longer than the grace period.
     token.faults.add("slow", &FaultRule::new("C_GetSlotList", FaultAction::DelayMs(400)));
     token.faults.add("absent", &FaultRule::new("C_GetTokenInfo", FaultAction::Return("CKR_DEVICE_REMOVED".into())));
@@ -64,8 +67,9 @@ async fn the_error_of_a_missing_token_is_reported_once_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_signature_that_hangs_fails_in_time_r30() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready().await;
     let key = key(&module, Curve::Secp256k1);
     token.once("C_Sign", FaultAction::DelayMs(60_000));
@@ -79,8 +83,9 @@ async fn a_signature_that_hangs_fails_in_time_r30() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     // All four hang before the first of them is late.
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
@@ -98,9 +103,10 @@ async fn a_hang_is_noticed_after_its_request_was_canceled_r30() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
     for function in ["C_Initialize", "C_Login", "C_FindObjectsInit", "C_CloseSession"] {
-        let Some(token) = Token::new() else { return };
+        let token = Token::new();
         let module = token.ready().await;
         let key = key(&module, Curve::P256);
         token.once(function, FaultAction::Hang);
@@ -116,8 +122,9 @@ async fn a_module_that_hangs_while_connecting_is_replaced_r30() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn an_idle_module_that_hangs_is_replaced_r30() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready().await;
     let key = key(&module, Curve::P256);
     token.once("C_GetSessionInfo", FaultAction::Hang);
@@ -129,8 +136,9 @@ async fn an_idle_module_that_hangs_is_replaced_r30() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_check_that_hangs_does_not_delay_reconnecting_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::P256);
     token.once("C_GetSessionInfo", FaultAction::Hang);
@@ -140,8 +148,9 @@ async fn a_check_that_hangs_does_not_delay_reconnecting_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_module_crash_fails_no_request_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Ed25519);
     for (function, processes) in [("C_Sign", 2), ("C_SignInit", 3)] {
@@ -156,8 +165,9 @@ async fn a_module_crash_fails_no_request_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_module_that_always_crashes_restarts_with_pauses_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready().await;
     let key = key(&module, Curve::P256);
     token.faults.add("crash", &FaultRule::new("C_Sign", FaultAction::Crash));
@@ -172,8 +182,9 @@ async fn a_module_that_always_crashes_restarts_with_pauses_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_missing_module_is_named_and_loaded_once_it_exists() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let mut config = token.patient();
     let (real, path) = (config.module.clone(), token.path().join("module.so"));
     config.module.clone_from(&path);

@@ -10,8 +10,9 @@ use tezos::{Curve, SecretKey};
 use crate::token::{PATIENCE, Token, key, retry, signed, until, wanted, works};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_different_key_under_a_known_name_is_rejected_r29() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let other = SecretKey::generate(Curve::P256).unwrap();
     let mut config = token.patient();
     config.keys[0].public_key_hash = Some(other.public_key().hash());
@@ -27,8 +28,9 @@ async fn a_different_key_under_a_known_name_is_rejected_r29() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_public_key_of_another_private_key_is_rejected_r29() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     token.generate(5, "EC:prime256v1");
     token.tool(&["--delete-object", "--type", "pubkey", "--id", "01"]);
     token.tool(&["--set-id", "01", "--type", "pubkey", "--id", "05"]);
@@ -41,8 +43,9 @@ async fn a_public_key_of_another_private_key_is_rejected_r29() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_missing_or_ambiguous_key_is_rejected_r41() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     token.generate(1, "EC:prime256v1");
     let mut config = token.patient();
     config.keys.push(wanted(9));
@@ -57,8 +60,9 @@ async fn a_missing_or_ambiguous_key_is_rejected_r41() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn without_names_all_keys_that_can_sign_are_found_r41() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let make = |kind, id, label| {
         let arguments = ["--keypairgen", "--key-type", kind, "--id", id, "--label", label];
         token.tool(&[&arguments[..], &["--always-auth"]].concat());
@@ -80,8 +84,9 @@ async fn without_names_all_keys_that_can_sign_are_found_r41() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn without_names_two_keys_with_one_name_are_rejected_r41() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     token.generate(1, "EC:prime256v1");
     let mut config = token.patient();
     config.keys.clear();
@@ -93,8 +98,9 @@ async fn without_names_two_keys_with_one_name_are_rejected_r41() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn the_key_of_an_exchanged_token_is_rejected_r29() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let p256 = key(&module, Curve::P256);
     let secp256k1 = key(&module, Curve::Secp256k1);
@@ -121,8 +127,9 @@ async fn the_key_of_an_exchanged_token_is_rejected_r29() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_key_that_was_added_later_signs_after_a_refresh_r41() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let mut config = token.patient();
     config.keys.push(WantedKey { name: KeyName { id: None, label: Some("late".to_owned()) }, public_key_hash: None });
     let module = token.start_with(config);
@@ -139,8 +146,9 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_refresh_ends_when_the_status_has_its_result_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let refresh = async |what: &str| {
         let done = module.refresh();

@@ -9,13 +9,12 @@ use std::process::Command;
 use hsm::parent::Module;
 use rustix::process::geteuid;
 
-use crate::token::{Token, skip, works};
+use crate::token::{Token, works};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM and root"]
 async fn a_module_process_has_only_what_it_needs_r32() {
-    let Some(token) = Token::with_pin(b"secret pin of 1234") else {
-        return;
-    };
+    let token = Token::with_pin(b"secret pin of 1234");
     let held = fs::File::open(token.path().join("softhsm2.conf")).unwrap();
     // `PATH` replaces a variable with a secret, because a test cannot set one.
     let mut config = token.patient();
@@ -31,32 +30,31 @@ async fn a_module_process_has_only_what_it_needs_r32() {
     let core = limits.lines().find(|line| line.starts_with("Max core")).unwrap();
     assert_eq!(core.split_whitespace().filter(|word| *word == "0").count(), 2, "{core}");
     assert!(!read("cmdline").contains("secret"), "{}", read("cmdline"));
+
     // Only root can read more, because the process is not dumpable.
-    if geteuid().is_root() {
-        let environment = read("environ");
-        let names: BTreeSet<_> = environment.split('\0').filter_map(|it| it.split('=').next()).collect();
-        assert!(!names.contains("PATH"), "{names:?}");
-        assert!(names.contains("SOFTHSM2_CONF") && names.contains("HOME"), "{names:?}");
-        assert!(!environment.contains("secret pin"), "the PIN is in its environment");
-        let open = files(&child.join("fd"));
-        let sockets: BTreeSet<_> = open.iter().filter(|file| file.starts_with("socket:")).collect();
-        assert_eq!(sockets.len(), 1, "{open:?}");
-        let ours = files(Path::new("/proc/self/fd"));
-        assert!(!ours.contains(sockets.first().unwrap().as_str()), "its end of the socket is ours too");
-        let conf = token.path().join("softhsm2.conf").display().to_string();
-        assert!(ours.contains(&conf) && !open.contains(&conf), "{open:?}");
-    }
+    test_kit::require_root();
+    let environment = read("environ");
+    let names: BTreeSet<_> = environment.split('\0').filter_map(|it| it.split('=').next()).collect();
+    assert!(!names.contains("PATH"), "{names:?}");
+    assert!(names.contains("SOFTHSM2_CONF") && names.contains("HOME"), "{names:?}");
+    assert!(!environment.contains("secret pin"), "the PIN is in its environment");
+    let open = files(&child.join("fd"));
+    let sockets: BTreeSet<_> = open.iter().filter(|file| file.starts_with("socket:")).collect();
+    assert_eq!(sockets.len(), 1, "{open:?}");
+    let ours = files(Path::new("/proc/self/fd"));
+    assert!(!ours.contains(sockets.first().unwrap().as_str()), "its end of the socket is ours too");
+    let conf = token.path().join("softhsm2.conf").display().to_string();
+    assert!(ours.contains(&conf) && !open.contains(&conf), "{open:?}");
     drop((held, other));
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn its_own_user_cannot_trace_a_module_process_r32() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let mut config = token.patient();
     if geteuid().is_root() {
-        if Command::new("setpriv").arg("--version").output().is_err() {
-            return skip("setpriv is not installed");
-        }
+        test_kit::need("setpriv");
         // Copies, because only root can read the build directory.
         let program = token.path().join("hsm-child");
         fs::copy(&config.launch.program, &program).unwrap();

@@ -25,7 +25,8 @@ const SOON: Duration = Duration::from_secs(10);
 
 /// Not a test: the process that another test starts and kills.
 #[tokio::test(flavor = "multi_thread")]
-async fn parent() {
+#[ignore = "only runs as a child of other tests"]
+async fn subprocess_main() {
     let Some(home) = std::env::var_os(HOME) else {
         return;
     };
@@ -50,7 +51,7 @@ async fn parent() {
 
 fn start_parent(token: &Token, hangs: usize) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "process::parent", "--nocapture"])
+        .args(["--exact", "--ignored", "process::subprocess_main", "--nocapture"])
         .env(HOME, token.path())
         .env(HANGS, hangs.to_string())
         .stdout(Stdio::null())
@@ -59,9 +60,10 @@ fn start_parent(token: &Token, hangs: usize) -> Child {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
     for hangs in [0, 16] {
-        let Some(token) = Token::new() else { return };
+        let token = Token::new();
         let mut parent = start_parent(&token, hangs);
         let minute = Duration::from_secs(60);
         wait_for_blocking("a ready parent", minute, || match hangs {
@@ -78,8 +80,9 @@ fn a_module_process_ends_with_its_parent_even_if_it_hangs_r30() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_process_ends_with_its_module() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     token.faults.add("hang", &FaultRule::new("C_GetSessionInfo", FaultAction::Hang));
     wait_for("a hang", PATIENCE, async || token.faults.used("hang") >= 1).await.unwrap();
@@ -89,8 +92,9 @@ async fn a_process_ends_with_its_module() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_killed_idle_process_is_replaced() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Ed25519);
     signal(token.pid(), Signal::KILL);
@@ -103,8 +107,9 @@ async fn a_killed_idle_process_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn requests_that_lose_their_process_share_the_next_one_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = Arc::new(token.ready_patient().await);
     let key = key(&module, Curve::P256);
     token.faults.add("hang", &FaultRule::new("C_Sign", FaultAction::Hang).times(4));
@@ -125,8 +130,9 @@ async fn requests_that_lose_their_process_share_the_next_one_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_stopped_process_is_replaced_r30() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready().await;
     let (child, key) = (token.pid(), key(&module, Curve::P256));
     signal(child, Signal::STOP);
@@ -137,8 +143,9 @@ async fn a_stopped_process_is_replaced_r30() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_process_with_invalid_responses_is_reported_and_killed() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     // A valid response to a request that was never sent.
     let unasked = r#"printf '\020\0\0\0\0\0\0\0[99,{"Ok":null}]' >&0; exec sleep 60"#;
     for (script, words) in [

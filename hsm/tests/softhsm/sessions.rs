@@ -35,8 +35,9 @@ const OF_THE_DEVICE: [&str; 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_request_that_loses_its_session_is_signed_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
     let mut status = module.status();
@@ -56,8 +57,9 @@ async fn a_request_that_loses_its_session_is_signed_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_request_that_loses_its_device_is_signed_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
     let mut processes = 1;
@@ -73,8 +75,9 @@ async fn a_request_that_loses_its_device_is_signed_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_request_is_signed_if_reconnecting_fails_once_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Ed25519);
     for lost in ["CKR_SESSION_HANDLE_INVALID", "CKR_DEVICE_ERROR"] {
@@ -93,8 +96,9 @@ async fn a_request_is_signed_if_reconnecting_fails_once_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn already_logged_in_counts_as_logged_in_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     // The device logs in, and reports that it was logged in before.
     let already = FaultAction::ReturnAfter("CKR_USER_ALREADY_LOGGED_IN".into());
     token.once("C_Login", already);
@@ -106,8 +110,9 @@ async fn already_logged_in_counts_as_logged_in_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn requests_that_fail_together_cause_one_reconnect_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = Arc::new(token.ready_patient().await);
     let key = key(&module, Curve::P256);
     for (code, replaced) in [("CKR_SESSION_HANDLE_INVALID", 0), ("CKR_DEVICE_ERROR", 1)] {
@@ -131,8 +136,9 @@ async fn requests_that_fail_together_cause_one_reconnect_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn signing_again_after_an_error_returns_one_signature_r31() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
     for code in ["CKR_DEVICE_ERROR", "CKR_SESSION_HANDLE_INVALID"] {
@@ -145,8 +151,9 @@ async fn signing_again_after_an_error_returns_one_signature_r31() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn an_idle_module_notices_a_lost_login_r28() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::P256);
     let logins = token.faults.calls("C_Login");
@@ -157,8 +164,9 @@ async fn an_idle_module_notices_a_lost_login_r28() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_request_for_a_missing_key_disturbs_nothing() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let other = tezos::SecretKey::generate(Curve::P256).unwrap();
     let error = signed(&module, other.public_key().hash()).await.unwrap_err();
@@ -168,8 +176,9 @@ async fn a_request_for_a_missing_key_disturbs_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_refresh_fails_no_request() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = Arc::new(token.ready_patient().await);
     let mut status = module.status();
     status.borrow_and_update();

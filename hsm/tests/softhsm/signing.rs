@@ -10,8 +10,9 @@ use tezos::Curve;
 use crate::token::{CURVES, PATIENCE, SIGN, Token, key, retry, signed, signs_again, until, works};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn all_curves_sign_with_a_low_s() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     for (_, curve, _) in CURVES {
         let key = key(&module, curve);
@@ -32,8 +33,9 @@ async fn all_curves_sign_with_a_low_s() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     let key = key(&module, Curve::Secp256k1);
     let public_key = module.status().borrow().keys[&key].clone();
@@ -56,8 +58,9 @@ async fn all_keys_sign_a_challenge_after_a_bad_signature_r29() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn keys_with_invalid_signatures_are_rejected_r29() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = token.ready_patient().await;
     token.faults.add("wrong", &FaultRule::new("C_Sign", FaultAction::WrongSignature));
     module.report_bad_signature(key(&module, Curve::P256));
@@ -69,8 +72,9 @@ async fn keys_with_invalid_signatures_are_rejected_r29() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn four_sessions_sign_64_simultaneous_requests() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let module = std::sync::Arc::new(token.ready_patient().await);
     let key = key(&module, Curve::P256);
     let before = token.faults.calls("C_OpenSession");
@@ -88,8 +92,9 @@ async fn four_sessions_sign_64_simultaneous_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_slow_module_is_not_replaced_r30() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let mut config = token.config();
     config.timeouts.sign = Duration::from_secs(3);
     let module = std::sync::Arc::new(token.start_with(config));
@@ -116,8 +121,9 @@ async fn a_slow_module_is_not_replaced_r30() {
 /// A node replies 502 while its token may be restarting. That the token opens proves nothing: a
 /// challenge has a longer timeout than a request.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs SoftHSM"]
 async fn a_token_that_opens_and_never_signs_is_not_restarting_r30() {
-    let Some(token) = Token::new() else { return };
+    let token = Token::new();
     let mut config = token.patient();
     config.timeouts.sign = SIGN;
     config.keys.truncate(1);

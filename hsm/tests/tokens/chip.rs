@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hsm::parent::{Ceremony, Module};
 use hsm::{HsmErrorKind, KeyName};
-use test_kit::{skip, wait_for};
+use test_kit::wait_for;
 use tezos::Curve;
 
 use crate::pins::TestPins;
@@ -69,11 +69,10 @@ fn read(mut from: &UnixStream) -> io::Result<Vec<u8>> {
 }
 
 #[tokio::test]
+#[ignore = "needs a software TPM"]
 async fn a_slow_tpm_creates_keys_beside_a_node_r28() {
     let chip = Chip::default();
-    let Some(device) = device::tpm(&chip).await else {
-        return skip("TPM is not installed: make test-hsm");
-    };
+    let device = device::tpm(&chip).await;
     let name = KeyName::default();
     let mut first = trial::open(&device).await;
     first.generate(Curve::P256, &name, false).await.unwrap();

@@ -10,6 +10,7 @@ use hsm::parent::{LaunchConfig, Timeouts, TokenConfig, initialize};
 use hsm::{Pin, TokenName};
 use shim_faults::{FaultAction, FaultRule, FaultRules};
 use tempfile::TempDir;
+use test_kit::require_some;
 use test_kit::wait_for;
 
 use crate::chip::Chip;
@@ -77,11 +78,11 @@ impl Device {
     }
 
     /// Creates the token as any program does (`C_InitToken`, `C_InitPIN`).
-    async fn initialized(self) -> Option<Self> {
+    async fn initialized(self) -> Self {
         let (so_pin, pin) = (Pin::new(SO_PIN.as_bytes()), Pin::new(PIN.as_bytes()));
         let module = shim_faults::shim().unwrap();
         initialize(&self.launch(), &module, &self.label, &so_pin, &pin).await.unwrap();
-        Some(self)
+        self
     }
 
     pub(crate) fn habit(self, function: &str, action: FaultAction) -> Self {
@@ -97,7 +98,7 @@ impl Device {
     }
 
     /// Starts a server, and waits until the shell command `ready` succeeds.
-    async fn serve(&mut self, line: &str, ready: &str) -> Option<()> {
+    async fn serve(&mut self, line: &str, ready: &str) {
         let shell = |line: &str| {
             let mut command = Command::new("sh");
             command
@@ -108,15 +109,14 @@ impl Device {
             command
         };
         let succeeds = |line: &str| shell(line).status().unwrap().success();
-        succeeds(&format!("command -v {}", line.split(' ').next()?)).then_some(())?;
+        test_kit::need(line.split(' ').next().unwrap());
         self.servers.push(shell(&format!("exec {line}")).spawn().unwrap());
         wait_for(line, PATIENCE, async || succeeds(ready)).await.unwrap();
-        Some(())
     }
 }
 
-pub(crate) async fn softhsm() -> Option<Device> {
-    let mut device = Device::new(shim_faults::softhsm()?);
+pub(crate) async fn softhsm() -> Device {
+    let mut device = Device::new(require_some("SoftHSM", shim_faults::softhsm()));
     let tokens = device.home.path().join("tokens");
     fs::create_dir(&tokens).unwrap();
     let text = format!("directories.tokendir = {}\n", tokens.display());
@@ -147,8 +147,8 @@ pub(crate) fn own() -> Option<Device> {
     Some(device)
 }
 
-pub(crate) async fn kryoptic() -> Option<Device> {
-    let module = std::env::var_os("QUORATE_KRYOPTIC")?;
+pub(crate) async fn kryoptic() -> Device {
+    let module = require_some("kryoptic, which `make test-hsm` builds", std::env::var_os("QUORATE_KRYOPTIC"));
     let mut device = Device::new(module.into());
     let database = device.home.path().join("token.sql");
     let text = format!("[[slots]]\nslot = 1\ndbtype = \"sqlite\"\ndbargs = \"{}\"\n", database.display());
@@ -158,15 +158,15 @@ pub(crate) async fn kryoptic() -> Option<Device> {
 }
 
 /// Finds a library where Debian, Fedora and Arch install it.
-fn library(name: &str) -> Option<PathBuf> {
+fn library(name: &str) -> PathBuf {
     let dirs = ["x86_64-linux-gnu", "aarch64-linux-gnu", "../lib64", "."];
     let paths = dirs.map(|dir| Path::new("/usr/lib").join(dir).join(name));
-    paths.into_iter().find(|path| path.exists())
+    require_some(name, paths.into_iter().find(|path| path.exists()))
 }
 
 /// A TPM in software, with a resource manager as the kernel has one (`/dev/tpmrm0`).
-pub(crate) async fn tpm(chip: &Chip) -> Option<Device> {
-    let mut device = Device::new(library("libtpm2_pkcs11.so.1")?);
+pub(crate) async fn tpm(chip: &Chip) -> Device {
+    let mut device = Device::new(library("libtpm2_pkcs11.so.1"));
     let home = device.home.path().display().to_string();
     for (name, value) in [
         ("DBUS_SESSION_BUS_ADDRESS", format!("unix:path={home}/bus")),
@@ -177,27 +177,27 @@ pub(crate) async fn tpm(chip: &Chip) -> Option<Device> {
     }
     let swtpm = "swtpm socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl type=unixio,path=tpm.ctrl \
                  --flags not-need-init,startup-clear";
-    device.serve(swtpm, "test -S tpm && test -S tpm.ctrl").await?;
+    device.serve(swtpm, "test -S tpm && test -S tpm.ctrl").await;
     let ask = "dbus-send --print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.ListNames";
-    device.serve("dbus-daemon --session --nofork --address=$DBUS_SESSION_BUS_ADDRESS", ask).await?;
+    device.serve("dbus-daemon --session --nofork --address=$DBUS_SESSION_BUS_ADDRESS", ask).await;
     chip.serve(device.home.path());
     let manager = "tpm2-abrmd --session --allow-root --tcti=swtpm:path=chip";
-    device.serve(manager, &format!("{ask} | grep Tabrmd")).await?;
+    device.serve(manager, &format!("{ask} | grep Tabrmd")).await;
     device.initialized().await
 }
 
 /// The softokn of NSS. Its database without a password needs no login.
-pub(crate) fn nss(pin: &str) -> Option<Device> {
-    let mut device = Device::new(library("libsoftokn3.so")?);
+pub(crate) fn nss(pin: &str) -> Device {
+    let mut device = Device::new(library("libsoftokn3.so"));
     device.label = "NSS Certificate DB".to_owned();
     device.pin = pin.to_owned();
     let database = format!("sql:{}", device.home.path().display());
     let password = device.write("password", &format!("{pin}\n"));
-    let made = Command::new("certutil").args(["-N", "-d", &database, "-f", &password]).output().ok()?;
+    let made = test_kit::command("certutil").args(["-N", "-d", &database, "-f", &password]).output().unwrap();
     assert!(made.status.success(), "{made:?}");
     let text = format!(
         "configdir='{database}' certPrefix='' keyPrefix='' secmod='secmod.db' flags= updatedir='' \
          updateCertPrefix='' updateKeyPrefix='' updateid='' updateTokenDescription=''"
     );
-    Some(device.habit("C_Initialize", FaultAction::InitializeWith(text)))
+    device.habit("C_Initialize", FaultAction::InitializeWith(text))
 }

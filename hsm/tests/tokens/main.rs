@@ -26,7 +26,6 @@ use shim_faults::FaultAction;
 use shim_faults::FaultAction::{
     GenerateVector, IgnoreKeyType, RefuseKeyType, RefuseReadOnly, RefuseReadWrite, Return, WrongClock,
 };
-use test_kit::skip;
 use tezos::Curve;
 
 use device::Device;
@@ -36,10 +35,7 @@ const MOST: &str =
     "generate-tz1 generate-tz2 generate-tz3 import-tz1 import-tz2 import-tz3 copy-tz2 copy-tz3 seal-AesGcm";
 
 /// Tries everything with a token. It must be able to do what `expected` lists; a newer version may do more.
-async fn check(name: &str, device: Option<Device>, expected: &str) {
-    let Some(device) = device else {
-        return skip(&format!("{name} is not installed: make test-hsm"));
-    };
+async fn check(name: &str, device: Device, expected: &str) {
     let can = trial::create_keys(&device, name).await;
     println!("{name} can: {}", can.join(" "));
     for ability in expected.split_whitespace() {
@@ -51,31 +47,35 @@ async fn check(name: &str, device: Option<Device>, expected: &str) {
 }
 
 /// Returns SoftHSM with the habits of another HSM.
-async fn like<const N: usize>(habits: [(&str, FaultAction); N]) -> Option<Device> {
+async fn like<const N: usize>(habits: [(&str, FaultAction); N]) -> Device {
     let add = |device: Device, (function, action)| device.habit(function, action);
-    Some(habits.into_iter().fold(device::softhsm().await?, add))
+    habits.into_iter().fold(device::softhsm().await, add)
 }
 
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn your_own_token_or_softhsm_works_r28() {
     match device::own() {
-        Some(own) => check("your token", Some(own), "").await,
+        Some(own) => check("your token", own, "").await,
         None => check("SoftHSM", device::softhsm().await, MOST).await,
     }
 }
 
 #[tokio::test]
+#[ignore = "needs kryoptic"]
 async fn kryoptic_works_r28() {
     check("kryoptic", device::kryoptic().await, "generate-tz3 import-tz3 seal-AesGcm").await;
 }
 
 #[tokio::test]
+#[ignore = "needs a software TPM"]
 async fn a_tpm_works_r28() {
     let device = device::tpm(&chip::Chip::default()).await;
     check("TPM", device, "generate-tz3 seal-RsaOaep").await;
 }
 
 #[tokio::test]
+#[ignore = "needs NSS"]
 async fn nss_works_with_and_without_a_login_r28() {
     let expected = "generate-tz3 import-tz3 seal-";
     tokio::join!(
@@ -87,6 +87,7 @@ async fn nss_works_with_and_without_a_login_r28() {
 /// The habits are from AWS's "Known issues for the PKCS #11 library", `C_FindObjectsInit` in yubihsm_pkcs11.c, and
 /// object.rs in nethsm-pkcs11.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn tokens_with_the_habits_of_other_hsms_work_r28() {
     let failed = "CKR_FUNCTION_FAILED".into();
     let cloud = like([("C_OpenSession", RefuseReadOnly(failed)), ("C_EncryptInit", GenerateVector)]).await;
@@ -104,12 +105,11 @@ async fn tokens_with_the_habits_of_other_hsms_work_r28() {
 
 /// Like a smart card that was written elsewhere.
 #[tokio::test]
+#[ignore = "needs SoftHSM"]
 async fn a_token_that_can_only_sign_works_r28() {
     let device = device::softhsm().await;
-    if let Some(device) = &device {
-        let mut token = trial::open(device).await;
-        token.generate(Curve::P256, &KeyName::default(), false).await.unwrap();
-    }
+    trial::open(&device).await.generate(Curve::P256, &KeyName::default(), false).await.unwrap();
+
     let refuse = RefuseReadWrite("CKR_TOKEN_WRITE_PROTECTED".into());
-    check("read-only", device.map(|device| device.habit("C_OpenSession", refuse)), "").await;
+    check("read-only", device.habit("C_OpenSession", refuse), "").await;
 }

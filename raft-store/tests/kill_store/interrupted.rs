@@ -9,15 +9,14 @@ use raft_store::audit::Auditor;
 use raft_store::data_dir::DataDir;
 
 use crate::archive::state;
-use crate::{TURN, start_with_fault, strace_works};
+use crate::{TURN, require_strace, start_with_fault};
 use test_kit::releases::{releases, unpack};
 
 #[tokio::test]
+#[ignore = "needs strace"]
 async fn an_interrupted_init_is_refused_and_then_completed_r9() {
     let _turn = TURN.lock().await;
-    if !strace_works() {
-        return;
-    }
+    require_strace();
     let mut kills = 0;
     for call in ["fsync", "rename", "unlink"] {
         for when in 1.. {
@@ -58,11 +57,10 @@ fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
+#[ignore = "needs strace"]
 async fn an_interrupted_conversion_continues_r34() {
     let _turn = TURN.lock().await;
-    if !strace_works() {
-        return;
-    }
+    require_strace();
     let keep = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     for release in releases() {
         if !release.ends_with("5d0fd31") && !release.ends_with("27e3e53") {

@@ -41,7 +41,8 @@ static TURN: Mutex<()> = Mutex::const_new(());
 /// The process that the tests below start and kill. It prints each entry after it was acknowledged,
 /// and does nothing in a normal test run.
 #[tokio::test]
-async fn child() {
+#[ignore = "only runs as a child of other tests"]
+async fn subprocess_main() {
     let Ok(dir) = env::var(DATA_DIR) else { return };
     match env::var(JOB).unwrap().as_str() {
         "create" => {
@@ -89,7 +90,7 @@ fn start(dir: &Path, tracer: &[&str], job: &str) -> Child {
             command
         }
     };
-    command.args(["--exact", "child", "--nocapture", "--test-threads=1"]);
+    command.args(["--exact", "--ignored", "subprocess_main", "--nocapture", "--test-threads=1"]);
     command.env(DATA_DIR, dir).env(JOB, job).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().unwrap()
 }
@@ -178,25 +179,21 @@ async fn a_second_process_is_refused_until_the_first_is_killed_r40() {
     verify(&path, heard).await;
 }
 
-/// Returns whether strace works here. If not, the test is reported as skipped.
-fn strace_works() -> bool {
+/// Runs strace once, because a container can have it installed but forbid tracing.
+fn require_strace() {
     let works = Command::new("strace")
         .args(["-o", "/dev/null", "true"])
         .stderr(Stdio::null())
         .status()
         .is_ok_and(|status| status.success());
-    if !works {
-        test_kit::skip("strace is missing or may not trace (apt-get install strace)");
-    }
-    works
+    test_kit::require("strace", works);
 }
 
 #[tokio::test]
+#[ignore = "needs strace"]
 async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
     let _turn = TURN.lock().await;
-    if !strace_works() {
-        return;
-    }
+    require_strace();
     // The process must not try again: a second fsync would report success.
     for (call, when) in [("fdatasync", 1), ("fdatasync", 2), ("fdatasync", 30), ("fsync", 1), ("fsync", 3)] {
         let keep = tempfile::tempdir().unwrap();
@@ -218,11 +215,10 @@ async fn a_failed_fsync_ends_the_process_without_a_retry_r6() {
 /// A killed process leaves unsynced bytes in the page cache. The next process reads them, and must
 /// sync them before it uses them in an answer.
 #[tokio::test]
+#[ignore = "needs strace"]
 async fn opening_syncs_what_it_reads_r5() {
     let _turn = TURN.lock().await;
-    if !strace_works() {
-        return;
-    }
+    require_strace();
     let keep = tempfile::tempdir().unwrap();
     let path = keep.path().join("data");
     DataDir::create(&path).unwrap();

@@ -18,6 +18,7 @@ impl Drop for Balancer<'_> {
 }
 
 #[test]
+#[ignore = "needs HAProxy"]
 fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
     test_kit::need("haproxy");
     let site = Site::of_three();

@@ -39,7 +39,7 @@ fn setup_finds_a_device_and_the_third_machine_only_votes() {
     site.write(1, "card", &format!("{}\n{}", *keys[0].reveal(), *keys[1].reveal()));
     let mut command = Command::new(Path::new(quorate()).with_file_name("stand-in-signer"));
     command.args(["russignol", "tcp://127.0.0.1:0"]).arg(site.path(1, "card")).stdout(Stdio::piped());
-    let mut process = Process(command.spawn().unwrap());
+    let mut process = Process(command.spawn().expect("the mock signer is missing; run `cargo build -p test-kit`"));
     let first = BufReader::new(process.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let second = Device::start(Model::Tezsign, "http://127.0.0.1:0", Arc::clone(&keys));
 

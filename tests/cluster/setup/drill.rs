@@ -1,6 +1,5 @@
 //! `quorate drill` beside a baker that attests a level in less than a second.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -67,6 +66,7 @@ fn a_drill_fails_if_the_baker_reaches_no_other_node() {
 }
 
 #[test]
+#[ignore = "needs pkill"]
 fn the_node_comes_back_after_the_command_was_killed() {
     let site = Site::of_three();
     let status = format!("/proc/{}/status", site.pid(2).as_raw_nonzero());
@@ -78,7 +78,7 @@ fn the_node_comes_back_after_the_command_was_killed() {
             let start = Instant::now();
             wait_for_blocking("the node to freeze", PATIENCE, is_frozen).unwrap();
             assert!(
-                Command::new("pkill")
+                test_kit::command("pkill")
                     .args(["--signal", signal, "-P", &drill.id().to_string()])
                     .status()
                     .unwrap()

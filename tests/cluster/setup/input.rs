@@ -50,6 +50,14 @@ fn no_line_of_a_paste_is_left_for_the_shell_r32() {
 }
 
 #[test]
+fn a_pasted_line_does_not_replace_the_password_file() {
+    let (site, _) = alone();
+    let encrypted = SecretKey::generate(Curve::P256).unwrap().encrypt(b"typed").unwrap();
+    site.write(1, "wrong", "another password");
+    site.run(1, "key import --password-file wrong").ends(77, &format!("{ASKED} «{encrypted}\ntyped» ..."));
+}
+
+#[test]
 fn an_address_or_key_is_taken_with_what_was_copied_around_it() {
     let site = Site::new();
     let setup = "setup --secret-key-file key --yes --name n1 --address 10.0.0.1/24 --octez-node http://10.0.0.10 \
@@ -144,10 +152,9 @@ fn a_wrong_field_of_a_backup_or_list_is_named() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn root_follows_no_link_of_another_user() {
-    if !rustix::process::geteuid().is_root() {
-        return test_kit::skip("only root can give a link to another user");
-    }
+    test_kit::require_root();
     let (site, _) = alone();
     site.write(2, "of-root/file", "unchanged");
     let link = |name: &str, to: &str| {

@@ -134,7 +134,12 @@ impl Site {
         let needs_place = ["setup", "recover", "join"].iter().any(|command| words.starts_with(command))
             && !words.contains("--address");
         let place = needs_place.then(|| format!("--address 10.0.0.{machine} --name n{machine}"));
-        format!("{} --config node.toml {} {}", quorate(), words.trim(), place.unwrap_or_default())
+        format!(
+            "{} --config node.toml {} {}",
+            tezos::printed::shell(quorate()),
+            words.trim(),
+            place.unwrap_or_default()
+        )
     }
 
     pub(super) fn run(&self, machine: u8, words: &str) -> Terminal {

@@ -202,7 +202,10 @@ fn import_beside_a_share(computer: &Computer, hash: &str) {
 fn a_whole_key_may_come_from_a_pipe() {
     let computer = Computer::new();
     computer.run(&format!("{SPLIT} --nodes 1,2,3")).unwrap();
-    let line = format!("cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0", quorate());
+    let line = format!(
+        "cat split/whole.key | {} {SPLIT} --nodes 1,2,4 --out again --key /dev/fd/0",
+        tezos::printed::shell(quorate())
+    );
     let output = Command::new("sh").args(["-c", &line]).current_dir(computer.0.path()).output().unwrap();
     assert!(output.status.success() && test_kit::contains(&output.stderr, b"add `--number 3`"), "{output:?}");
 }

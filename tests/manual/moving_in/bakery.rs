@@ -49,8 +49,8 @@ impl Deref for Bakery {
 }
 
 impl Bakery {
-    pub(super) fn new() -> Option<Self> {
-        let machine = Machine::new(NODE)?;
+    pub(super) fn new() -> Self {
+        let machine = Machine::new(NODE);
         for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/octez")).unwrap().flatten() {
             let name = format!("opt/stand-ins/{}", file.file_name().display());
             machine.write(&name, &fs::read_to_string(file.path()).unwrap());
@@ -64,7 +64,7 @@ impl Bakery {
             let file = format!("etc/systemd/system/{unit}.service.d/test.conf");
             machine.write(&file, &format!("[Service]\n{setting}\n"));
         }
-        Some(Self(machine))
+        Self(machine)
     }
 
     pub(super) fn service(&self, dir: &str, command: &str, user: &str) {

@@ -24,10 +24,9 @@ fn has(said: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let [(baker, hash), (payouts, _)] = [Curve::Secp256k1; 2].map(key);
     bakery.wallet(WALLET, &[local("baker", &baker), local("alice's key", &baker), local("payouts", &payouts)]);
     bakery.wallet("root/.tezos-client", &[local("spare", &baker)]);
@@ -75,10 +74,9 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_stopped_baker_of_octez_manager_is_found() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let (baker, hash) = key(Curve::Ed25519);
     bakery.wallet("var/lib/octez/baker-main", &[local("baker", &baker)]);
     bakery.start("manager", &hash).await;
@@ -99,10 +97,9 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn the_signer_of_tezbake_is_found_and_stopped() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let ((baker, hash), signer) = (key(Curve::Ed25519), "bb-default-signer-xtz-signer.service");
     bakery.wallet("bake-buddy/signer/data/.tezos-signer", &[local("baker", &baker)]);
     bakery.wallet("bake-buddy/node/data/.tezos-client", &[("baker", &baker, format!("remote:{hash}"))]);
@@ -125,10 +122,9 @@ async fn the_signer_of_tezbake_is_found_and_stopped() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let [(baker, hash), (other, _)] = [Curve::Ed25519; 2].map(key);
     bakery.wallet(WALLET, &[local("baker", &baker)]);
     bakery.wallet("root/.tezos-client", &[local("spare", &baker)]);
@@ -153,10 +149,9 @@ async fn no_user_makes_root_run_a_program_and_no_node_changes_an_address() {
 }
 
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let (baker, hash) = key(Curve::Ed25519);
     bakery.wallet(WALLET, &[local("baker", &baker)]);
     bakery.start("packages", &hash).await;
@@ -204,10 +199,9 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
 
 /// The blocks for a shell run in the other tests.
 #[tokio::test]
+#[ignore = "needs root and systemd-nspawn"]
 async fn octez_client_knows_each_command_in_our_texts() {
-    let Some(mut bakery) = Bakery::new() else {
-        return;
-    };
+    let mut bakery = Bakery::new();
     let [(baker, hash), (new, _)] = [Curve::Ed25519, Curve::Bls12_381].map(key);
     for dir in [WALLET, "root/.tezos-client"] {
         bakery.wallet(dir, &[local("baker", &baker)]);

@@ -232,7 +232,7 @@ impl Site {
         let file = self.dir.path().join("haproxy.cfg");
         fs::write(&file, config).unwrap();
         let log = fs::File::create(self.dir.path().join("haproxy.log")).unwrap();
-        let mut haproxy = Command::new("/usr/sbin/haproxy");
+        let mut haproxy = Command::new(test_kit::need("haproxy"));
         haproxy.args(["-db", "-f"]).arg(file);
         haproxy.stdout(log).kill_on_drop(true);
         self.balancer = Some(haproxy.spawn().unwrap());

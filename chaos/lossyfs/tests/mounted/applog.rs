@@ -61,12 +61,11 @@ fn run(rig: &Rig, saves: Saves, ops: u64, survival: Survival, seed: u64) -> (u32
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_log_with_fsyncs_loses_nothing_acknowledged() {
     for survival in Survival::ALL {
         for seed in 0..6 {
-            let Some(rig) = Rig::start(Options::strict()) else {
-                return;
-            };
+            let rig = Rig::start(Options::strict());
             let ops = 150 + seed * 37;
             let (acknowledged, recovered) = run(&rig, Saves::Each, ops, survival, seed);
             assert!(acknowledged >= 74);
@@ -79,11 +78,10 @@ fn a_log_with_fsyncs_loses_nothing_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_log_without_fsyncs_loses_acknowledged_records() {
     for (survival, seed) in [(Survival::Drop, 0), (Survival::Prefix, 1), (Survival::Random, 2)] {
-        let Some(rig) = Rig::start(Options::default()) else {
-            return;
-        };
+        let rig = Rig::start(Options::default());
         let (acknowledged, recovered) = run(&rig, Saves::Never, 300, survival, seed);
         // The kernel splits a record that crosses a page into two writes.
         assert!((280..300).contains(&acknowledged), "{acknowledged}");
@@ -93,10 +91,9 @@ fn a_log_without_fsyncs_loses_acknowledged_records() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_lying_disk_loses_fsynced_data() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     rig.durable("log", &[]);
     rig.control.lie(true);
     let (acknowledged, recovered) = run(&rig, Saves::Each, 200, Survival::Drop, 0);

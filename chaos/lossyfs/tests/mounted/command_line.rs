@@ -31,8 +31,9 @@ fn lossyfs() -> Command {
 }
 
 impl Program {
-    fn start() -> Option<Self> {
-        crate::rig::possible().then(|| Self::start_in(tempfile::tempdir().unwrap(), "control"))
+    fn start() -> Self {
+        crate::rig::require_fuse();
+        Self::start_in(tempfile::tempdir().unwrap(), "control")
     }
 
     fn start_in(directory: TempDir, control: &str) -> Self {
@@ -72,10 +73,9 @@ fn is_mounted(directory: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_power_cut_reports_how_much_was_lost() {
-    let Some(program) = Program::start() else {
-        return;
-    };
+    let program = Program::start();
     fs::write(program.file("file"), [1; 1000]).unwrap();
     assert_eq!(program.json("stats")["pending_bytes"], 1000);
     assert_eq!(program.json("cut")["trigger"], "command");
@@ -90,10 +90,9 @@ fn a_power_cut_reports_how_much_was_lost() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn an_unknown_command_returns_an_error() {
-    let Some(program) = Program::start() else {
-        return;
-    };
+    let program = Program::start();
     for (command, words) in [
         ("explode", "unknown command \"explode\""),
         ("reboot never 1", "unknown mode never; use drop"),
@@ -118,10 +117,9 @@ fn a_command_without_a_mount_fails() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_command_waits_for_the_mount() {
-    if !crate::rig::possible() {
-        return;
-    }
+    crate::rig::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let early =
         lossyfs().arg("ctl").arg(directory.path().join("control")).arg("stats").stdout(Stdio::piped()).spawn().unwrap();
@@ -132,10 +130,9 @@ fn a_command_waits_for_the_mount() {
 
 /// Runs the first shell block of the README.
 #[test]
+#[ignore = "needs FUSE"]
 fn the_example_in_the_readme_works() {
-    if !crate::rig::possible() {
-        return;
-    }
+    crate::rig::require_fuse();
     let manual = include_str!("../../README.md");
     let block = manual.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
     let directory = tempfile::tempdir().unwrap();
@@ -161,10 +158,9 @@ fn refused(point: &Path, control: &Path) -> String {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn another_file_is_not_replaced_by_the_socket() {
-    if !crate::rig::possible() {
-        return;
-    }
+    crate::rig::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     fs::create_dir(&data).unwrap();
@@ -182,10 +178,9 @@ fn another_file_is_not_replaced_by_the_socket() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_file_is_not_a_mount_point() {
-    if !crate::rig::possible() {
-        return;
-    }
+    crate::rig::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "here").unwrap();
@@ -200,10 +195,9 @@ fn a_file_is_not_a_mount_point() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_socket_on_the_mount_is_an_error() {
-    if !crate::rig::possible() {
-        return;
-    }
+    crate::rig::require_fuse();
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     fs::create_dir_all(data.join("sub")).unwrap();
@@ -216,10 +210,9 @@ fn a_socket_on_the_mount_is_an_error() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn only_an_unused_socket_is_replaced() {
-    let Some(program) = Program::start() else {
-        return;
-    };
+    let program = Program::start();
     let other = tempfile::tempdir().unwrap();
     let control = program.directory.path().join("control");
     let said = refused(other.path(), &control);
@@ -232,10 +225,9 @@ fn only_an_unused_socket_is_replaced() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn stop_removes_the_mount_and_the_socket() {
-    let Some(mut program) = Program::start() else {
-        return;
-    };
+    let mut program = Program::start();
     let data = program.directory.path().join("data");
     assert!(is_mounted(&data));
     assert!(program.ctl("stop").status.success());
@@ -245,11 +237,10 @@ fn stop_removes_the_mount_and_the_socket() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_stale_mount_is_unmounted_and_returned() {
     for is_killed in [false, true] {
-        let Some(mut program) = Program::start() else {
-            return;
-        };
+        let mut program = Program::start();
         let data = program.directory.path().join("data").canonicalize().unwrap();
         if is_killed {
             program.child.kill().unwrap();
@@ -263,11 +254,10 @@ fn a_stale_mount_is_unmounted_and_returned() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_signal_removes_the_mount_and_the_socket() {
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
-        let Some(mut program) = Program::start() else {
-            return;
-        };
+        let mut program = Program::start();
         let pid = i32::try_from(program.child.id()).unwrap();
         kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
         assert_eq!(program.child.wait().unwrap().code(), Some(code));

@@ -12,11 +12,10 @@ use crate::rig::Rig;
 use lossyfs::{AfterEio, Options, Slow, Survival};
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_failed_fsync_loses_data_and_the_next_one_succeeds() {
     for (after, seen) in [(AfterEio::Cached, &b"oldnew"[..]), (AfterEio::Evicted, b"old")] {
-        let Some(rig) = Rig::start(Options::default()) else {
-            return;
-        };
+        let rig = Rig::start(Options::default());
         let mut file = rig.durable("file", b"old");
         rig.control.after_eio(after);
         rig.control.eio_at_fsync(1);
@@ -35,10 +34,9 @@ fn a_failed_fsync_loses_data_and_the_next_one_succeeds() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn several_fsyncs_can_fail() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let mut file = rig.durable("file", &[]);
     rig.control.eio_at_fsyncs(2, 3);
     let outcomes = [(); 6].map(|()| {
@@ -56,10 +54,9 @@ fn several_fsyncs_can_fail() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_full_disk_refuses_writes_until_there_is_space() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let mut file = rig.durable("file", &[1; 100]);
     let ballast = rig.durable("ballast", &[1; 8192]);
     drop(ballast);
@@ -83,10 +80,9 @@ fn a_full_disk_refuses_writes_until_there_is_space() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn reserved_space_counts_toward_the_size_of_the_disk() {
-    let Some(rig) = Rig::start(Options { capacity_bytes: 64 * 4096, ..Options::default() }) else {
-        return;
-    };
+    let rig = Rig::start(Options { capacity_bytes: 64 * 4096, ..Options::default() });
     let file = rig.create("file");
     let all = rustix::fs::FallocateFlags::KEEP_SIZE;
     rustix::fs::fallocate(&file, all, 0, 60 * 4096).unwrap();
@@ -99,10 +95,9 @@ fn reserved_space_counts_toward_the_size_of_the_disk() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_slow_fsync_stores_data_at_its_end() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let mut file = rig.durable("file", &[]);
     rig.control.slow(Slow::Fixed(Duration::from_millis(80)));
     file.write_all(b"slow").unwrap();
@@ -138,9 +133,10 @@ fn never(rig: &Rig, reboots_at_once: bool) {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_seed_gives_the_same_delays() {
     let delays = |seed| {
-        let rig = Rig::start(Options { seed, ..Options::default() })?;
+        let rig = Rig::start(Options { seed, ..Options::default() });
         let file = rig.durable("file", &[]);
         rig.control.slow(Slow::Stalls {
             usual: Duration::from_micros(100),
@@ -154,21 +150,20 @@ fn a_seed_gives_the_same_delays() {
                 rig.control.stats().slowed_us - before
             })
             .collect();
-        Some(delays)
+        delays
     };
-    let Some(first) = delays(1) else { return };
+    let first = delays(1);
     let rare = first.iter().filter(|delay| **delay == 5000).count();
     assert!((3..30).contains(&rare), "{rare} of 60 with one in five");
     assert_eq!(first.iter().filter(|delay| **delay == 100).count(), 60 - rare);
-    assert_eq!(delays(1).unwrap(), first);
-    assert_ne!(delays(2).unwrap(), first);
+    assert_eq!(delays(1), first);
+    assert_ne!(delays(2), first);
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_lying_disk_loses_data_until_it_stops_lying() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let mut file = rig.durable("file", b"true");
     rig.control.lie(true);
     file.write_all(b"lie").unwrap();

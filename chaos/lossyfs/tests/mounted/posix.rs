@@ -20,10 +20,9 @@ use rustix::{
 use test_kit::wait_for_blocking;
 
 #[test]
+#[ignore = "needs FUSE"]
 fn open_flags_work() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     rig.create("file").write_all(b"first").unwrap();
     let again = OpenOptions::new().write(true).create_new(true).open(rig.path("file"));
     assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
@@ -47,10 +46,9 @@ fn open_flags_work() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn files_work_at_any_offset() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let file = rig.create("file");
     file.write_all_at(b"end", 10_000).unwrap();
     file.write_all_at(b"start", 0).unwrap();
@@ -75,10 +73,9 @@ fn files_work_at_any_offset() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn rename_works_with_all_flags() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let rename = |from: &str, to: &str| fs::rename(rig.path(from), rig.path(to));
     for (name, bytes) in [("a", b"a"), ("b", b"b")] {
         rig.create(name).write_all(bytes).unwrap();
@@ -108,10 +105,9 @@ fn rename_works_with_all_flags() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_file_exists_while_it_has_a_name_or_is_open() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let mut file = rig.create("one");
     fs::hard_link(rig.path("one"), rig.path("two")).unwrap();
     assert_eq!(file.metadata().unwrap().nlink(), 2);
@@ -131,10 +127,9 @@ fn a_file_exists_while_it_has_a_name_or_is_open() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn directories_and_links_work() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     fs::create_dir(rig.path("directory")).unwrap();
     for number in 0..1500 {
         rig.create(&format!("directory/a-rather-long-name-for-a-file-{number}"));
@@ -161,10 +156,9 @@ fn directories_and_links_work() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn modes_and_times_are_kept() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let file = OpenOptions::new()
         .create_new(true)
         .write(true)
@@ -202,10 +196,9 @@ fn modes_and_times_are_kept() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_file_lock_ends_with_its_process() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     for target in [rig.root().to_owned(), rig.path("lock")] {
         if target != rig.root() {
             File::create(&target).unwrap();
@@ -233,10 +226,9 @@ fn a_file_lock_ends_with_its_process() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_unix_socket_works() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let path = rig.path("admin.sock");
     let listener = UnixListener::bind(&path).unwrap();
     fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
@@ -259,10 +251,9 @@ fn a_unix_socket_works() {
 
 /// The kernel maps a program to run it, and uses the same pages as `mmap` for reading.
 #[test]
+#[ignore = "needs FUSE"]
 fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let run = || {
         loop {
             match Command::new(rig.path("program")).status() {
@@ -286,10 +277,9 @@ fn a_mapped_file_shows_no_old_pages_after_a_power_cut() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn open_files_return_errors_after_the_mount_has_ended() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let directory = tempfile::tempdir().unwrap();
     let mount = Mount::start(directory.path(), Options::default()).unwrap();
     let mut file = File::create(directory.path().join("file")).unwrap();

@@ -24,11 +24,10 @@ fn options(order: Order) -> Options {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn fsynced_data_survives_in_every_mode() {
     for (order, survival, seed) in modes() {
-        let Some(rig) = Rig::start(options(order)) else {
-            return;
-        };
+        let rig = Rig::start(options(order));
         let bytes: Vec<u8> = (0..9000_u32).flat_map(u32::to_le_bytes).collect();
         let file = rig.durable("kept", &bytes);
         rig.create("later").write_all(&[7; 5000]).unwrap();
@@ -57,8 +56,8 @@ fn fsynced_data_survives_in_every_mode() {
 }
 
 /// Writes 40 numbers to three files in turn. Returns the numbers that survived.
-fn numbered(order: Order, survival: Survival, seed: u64) -> Option<BTreeSet<u8>> {
-    let rig = Rig::start(options(order))?;
+fn numbered(order: Order, survival: Survival, seed: u64) -> BTreeSet<u8> {
+    let rig = Rig::start(options(order));
     let files = ["a", "b", "c"].map(|name| rig.durable(name, &[]));
     for number in 0..40_u8 {
         let file = &files[usize::from(number) % 3];
@@ -70,16 +69,15 @@ fn numbered(order: Order, survival: Survival, seed: u64) -> Option<BTreeSet<u8>>
     for name in ["a", "b", "c"] {
         survived.extend(rig.read(name).unwrap().into_iter().filter(|byte| *byte > 0));
     }
-    Some(survived)
+    survived
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn prefix_keeps_the_oldest_changes_of_all_files() {
     let mut lengths = BTreeSet::new();
     for seed in 0..12 {
-        let Some(survived) = numbered(Order::Strict, Survival::Prefix, seed) else {
-            return;
-        };
+        let survived = numbered(Order::Strict, Survival::Prefix, seed);
         let length = u8::try_from(survived.len()).unwrap();
         assert_eq!(survived, (1..=length).collect(), "seed {seed}");
         lengths.insert(length);
@@ -88,12 +86,11 @@ fn prefix_keeps_the_oldest_changes_of_all_files() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn random_may_keep_later_changes_only() {
     let mut scattered = 0;
     for seed in 0..8 {
-        let Some(survived) = numbered(Order::Strict, Survival::Random, seed) else {
-            return;
-        };
+        let survived = numbered(Order::Strict, Survival::Random, seed);
         let length = u8::try_from(survived.len()).unwrap();
         scattered += usize::from(survived != (1..=length).collect());
     }
@@ -101,8 +98,8 @@ fn random_may_keep_later_changes_only() {
 }
 
 /// Writes many sectors at once, from the middle of one. Returns whether each sector survived.
-fn sectors(survival: Survival, seed: u64) -> Option<Vec<bool>> {
-    let rig = Rig::start(Options::strict())?;
+fn sectors(survival: Survival, seed: u64) -> Vec<bool> {
+    let rig = Rig::start(Options::strict());
     let file = rig.durable("file", &[1; 20 * 512]);
     // The kernel splits a write where the memory is not present, as that of a constant may be.
     file.write_all_at(&std::hint::black_box(vec![2; 9000]), 300).unwrap();
@@ -116,16 +113,15 @@ fn sectors(survival: Survival, seed: u64) -> Option<Vec<bool>> {
         assert!(within.iter().all(|byte| *byte == within[0]), "sector {number} is torn: {survival} {seed}");
         within[0] == 2
     });
-    Some(survived.collect())
+    survived.collect()
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_torn_write_keeps_its_first_sectors() {
     let mut points = BTreeSet::new();
     for seed in 0..12 {
-        let Some(survived) = sectors(Survival::Torn, seed) else {
-            return;
-        };
+        let survived = sectors(Survival::Torn, seed);
         let kept = survived.iter().filter(|kept| **kept).count();
         assert!(survived[..kept].iter().all(|kept| *kept), "seed {seed}");
         assert!(0 < kept && kept < survived.len(), "seed {seed} tears");
@@ -135,23 +131,21 @@ fn a_torn_write_keeps_its_first_sectors() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_random_loss_keeps_whole_sectors() {
     let mut holes = 0;
     for seed in 0..8 {
-        let Some(survived) = sectors(Survival::Random, seed) else {
-            return;
-        };
+        let survived = sectors(Survival::Random, seed);
         holes += usize::from(survived.windows(2).any(|pair| pair == [false, true]));
     }
     assert!(holes > 6, "{holes} of 8 had a hole before a survivor");
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn only_a_journal_keeps_names_without_an_fsync() {
     for (order, kept) in [(Order::Strict, None), (Order::Journal, Some(vec![5; 10]))] {
-        let Some(rig) = Rig::start(options(order)) else {
-            return;
-        };
+        let rig = Rig::start(options(order));
         let mut file = rig.create("file");
         file.write_all(&[5; 10]).unwrap();
         file.sync_all().unwrap();
@@ -161,10 +155,9 @@ fn only_a_journal_keeps_names_without_an_fsync() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn strict_keeps_only_names_in_fsynced_directories() {
-    let Some(rig) = Rig::start(Options::strict()) else {
-        return;
-    };
+    let rig = Rig::start(Options::strict());
     let sync = |name: &str| File::open(rig.path(name)).unwrap().sync_all().unwrap();
     for tree in ["lost", "kept"] {
         fs::create_dir_all(rig.path(tree).join("in")).unwrap();
@@ -180,11 +173,10 @@ fn strict_keeps_only_names_in_fsynced_directories() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_moved_name_survives_an_fsync_of_either_directory() {
     for synced in ["from", "to"] {
-        let Some(rig) = Rig::start(Options::strict()) else {
-            return;
-        };
+        let rig = Rig::start(Options::strict());
         for name in ["from", "to"] {
             fs::create_dir(rig.path(name)).unwrap();
         }
@@ -212,12 +204,11 @@ fn replace(rig: &Rig, bytes: &[u8], is_careful: bool) -> io::Result<()> {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_safe_replacement_survives_a_power_cut_at_any_operation() {
     for (order, survival, seed) in modes() {
         for operation in 1.. {
-            let Some(rig) = Rig::start(options(order)) else {
-                return;
-            };
+            let rig = Rig::start(options(order));
             let (old, new) = (vec![1; 3000], vec![2; 5000]);
             rig.durable("file", &old);
             rig.control.cut_at_op(operation);
@@ -241,10 +232,9 @@ fn a_safe_replacement_survives_a_power_cut_at_any_operation() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn an_unsafe_replacement_loses_both_versions() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     rig.durable("file", &[1; 3000]);
     replace(&rig, &[2; 5000], false).unwrap();
     rig.control.reboot(Survival::Drop, 0);
@@ -252,11 +242,10 @@ fn an_unsafe_replacement_loses_both_versions() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn an_fsync_fails_if_the_power_is_cut_before_or_after_it() {
     for (when, kept) in [(When::Before, &b""[..]), (When::After, b"data")] {
-        let Some(rig) = Rig::start(Options::strict()) else {
-            return;
-        };
+        let rig = Rig::start(Options::strict());
         let mut file = rig.durable("file", &[]);
         let before = rig.control.stats().fsyncs;
         rig.control.cut_at_fsync(2, when);
@@ -303,28 +292,28 @@ fn tree(rig: &Rig) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_seed_leaves_the_same_bytes() {
     for (order, survival, seed) in modes() {
         let run = |seed| {
-            let rig = Rig::start(options(order))?;
+            let rig = Rig::start(options(order));
             busy(&rig);
             let report = rig.control.reboot(survival, seed);
-            Some((tree(&rig), report))
+            (tree(&rig), report)
         };
-        let Some(first) = run(seed) else { return };
-        assert_eq!(run(seed).unwrap(), first, "{order:?} {survival} {seed}");
+        let first = run(seed);
+        assert_eq!(run(seed), first, "{order:?} {survival} {seed}");
         if matches!(survival, Survival::Torn | Survival::Random) {
-            assert_ne!(run(seed + 100).unwrap().0, first.0, "another seed");
+            assert_ne!(run(seed + 100).0, first.0, "another seed");
         }
     }
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn keep_leaves_everything() {
     for order in [Order::Journal, Order::Strict] {
-        let Some(rig) = Rig::start(options(order)) else {
-            return;
-        };
+        let rig = Rig::start(options(order));
         busy(&rig);
         let seen = tree(&rig);
         rig.control.reboot(Survival::Keep, 0);
@@ -336,10 +325,9 @@ fn keep_leaves_everything() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn open_files_fail_permanently_after_a_power_cut() {
-    let Some(rig) = Rig::start(Options::default()) else {
-        return;
-    };
+    let rig = Rig::start(Options::default());
     let file = rig.durable("file", b"old");
     let mut cached = [0; 3];
     file.read_exact_at(&mut cached, 0).unwrap();
@@ -372,10 +360,9 @@ fn open_files_fail_permanently_after_a_power_cut() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn the_oldest_pending_data_is_written() {
-    let Some(rig) = Rig::start(Options { pending_bytes_max: 1 << 20, ..Options::strict() }) else {
-        return;
-    };
+    let rig = Rig::start(Options { pending_bytes_max: 1 << 20, ..Options::strict() });
     let mut file = rig.durable("file", &[]);
     for number in 0..80_u8 {
         file.write_all(&[number; 65_536]).unwrap();

@@ -9,7 +9,6 @@ use std::{
 
 use shim_faults::FaultRules;
 use tempfile::TempDir;
-use test_kit::skip;
 
 /// The steps that give a signer a key.
 pub(crate) const READY: [&str; 4] = ["initialize", "open", "login", "generate"];
@@ -24,11 +23,8 @@ pub(crate) struct ShimmedToken {
 
 impl ShimmedToken {
     /// Skips the test without SoftHSM.
-    pub(crate) fn start() -> Option<Self> {
-        let Some(module) = shim_faults::softhsm() else {
-            skip("SoftHSM is not installed");
-            return None;
-        };
+    pub(crate) fn start() -> Self {
+        let module = test_kit::require_some("SoftHSM", shim_faults::softhsm());
         let home = tempfile::tempdir().unwrap();
         let tokens = home.path().join("tokens");
         fs::create_dir(&tokens).unwrap();
@@ -44,7 +40,7 @@ impl ShimmedToken {
             .output()
             .unwrap();
         assert!(made.status.success(), "{made:?}");
-        Some(token)
+        token
     }
 
     /// Runs the steps, and returns `step: result` for each.

@@ -20,7 +20,6 @@ use tempfile::TempDir;
 use tezos::Curve;
 
 pub(crate) use pins::TestPins;
-pub(crate) use test_kit::skip;
 pub(crate) use waiting::{PATIENCE, failed, key, retry, signed, signs_again, until, works};
 
 /// The ids, curves and types of the keys.
@@ -40,20 +39,15 @@ pub(crate) struct Token {
 
 impl Token {
     /// Creates a token with three keys and the PIN `1234`. Skips the test without SoftHSM.
-    pub(crate) fn new() -> Option<Self> {
+    pub(crate) fn new() -> Self {
         Self::with_pin(b"1234")
     }
 
     /// Does the same with another PIN.
-    pub(crate) fn with_pin(pin: &[u8]) -> Option<Self> {
-        if shim_faults::softhsm().is_none() {
-            skip("SoftHSM is not installed");
-            return None;
-        }
-        if Command::new("pkcs11-tool").arg("--version").output().is_err() {
-            skip("pkcs11-tool is not installed");
-            return None;
-        }
+    pub(crate) fn with_pin(pin: &[u8]) -> Self {
+        test_kit::require_some("SoftHSM", shim_faults::softhsm());
+        test_kit::need("pkcs11-tool");
+
         let home = tempfile::tempdir().unwrap();
         fs::create_dir(home.path().join("tokens")).unwrap();
         for (name, dir) in [("softhsm2.conf", "tokens"), ("away.conf", "away")] {
@@ -71,7 +65,7 @@ impl Token {
         for (id, _, kind) in CURVES {
             token.generate(id, kind);
         }
-        Some(token)
+        token
     }
 
     /// Opens a token that another process created.

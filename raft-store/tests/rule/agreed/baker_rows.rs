@@ -14,7 +14,8 @@ fn a_snapshot_keeps_the_bakers_in_the_same_bytes_r34() {
         with(commands.map(Action::Command).into_iter().chain(steps.iter().copied().map(request)).collect()).1
     };
     let mut both = machine(&["A att 1.0 X", "B att 1.0 X", "B pre 1.1 Y"]);
-    let ((meta, bytes), mut new) = (snapshot(&mut both), with(Vec::new()).1);
+    let (meta, bytes) = snapshot(&mut both);
+    let mut new = with(Vec::new()).1;
     install(&mut new, &meta, &bytes).unwrap();
     assert_eq!(*new.reader().state(), *both.reader().state());
     assert_eq!(new.reader().state().hash_at(6).unwrap(), both.reader().state().hash_at(6).unwrap());

@@ -1,5 +1,4 @@
-//! Finds the tests: those of cargo, the simulated schedules, the scenarios with real nodes, and the
-//! runs of the clumsy operator.
+//! Builds the test binaries and lists their tests.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -11,26 +10,29 @@ use crate::Result;
 use crate::plan::{self, Suite};
 use crate::process::Test;
 
-/// Compiles the tests of a suite. `programs` has our programs; `results` gets the results of the
-/// fault tests.
-pub(crate) fn all(suite: Suite, programs: &Path, results: &Path) -> Result<Vec<Test>> {
+/// Builds and lists the tests in `suite` whose names contain one of the `filters`, or all of them without filters.
+/// `programs` is the directory of our binaries, and the fault-injection tests write to `results`.
+pub(crate) fn all(suite: Suite, filters: &[String], programs: &Path, results: &Path) -> Result<Vec<Test>> {
+    // The mutants take minutes to compile, so a filtered run only includes them on request.
+    let wants_mutants = filters.is_empty() || filters.iter().any(|filter| filter.contains("mutant"));
+    let has_mutants = suite != Suite::Quick && wants_mutants;
+
+    // They come first, because they leave a `quorate-chaos` behind that contains them.
     let mut tests = Vec::new();
-    // The mutants come first, because they leave a `quorate-chaos` behind that contains them.
-    if suite != Suite::Quick {
+    if has_mutants {
         for mut test in of_cargo("--features chaos/mutants --test mutants")? {
-            test.name.insert_str(0, "chaos-");
-            test.variables = vec![("QUORATE_CHAOS_OUT", results.into())];
+            test.variables.push(("QUORATE_CHAOS_OUT", results.into()));
             tests.push(test);
         }
     }
     tests.extend(of_cargo("--all-targets")?);
     let doc = "test --workspace --locked --doc --no-fail-fast".split(' ');
     tests.push(Test::new("examples in doc comments", "cargo", doc));
-    tests.extend(of_chaos(&programs.join("quorate-chaos"), results)?);
-    if suite != Suite::Quick {
-        plan::check(tests.iter().map(|test| test.name.as_str()))?;
-    }
+    tests.push(report(&programs.join("quorate-chaos"), results));
+    plan::check(tests.iter().map(|test| test.name.as_str()))?;
+
     tests.retain(|test| suite.has(&test.name));
+    tests.retain(|test| filters.is_empty() || filters.iter().any(|filter| test.name.contains(filter)));
     Ok(tests)
 }
 
@@ -47,43 +49,34 @@ fn of_cargo(selection: &str) -> Result<Vec<Test>> {
         else {
             continue;
         };
-        let list = output(Command::new(program).args(["--list", "--format", "terse"]))?;
-        for name in list.lines().filter_map(|it| it.strip_suffix(": test")) {
-            let options = ["--exact", "--include-ignored", "--nocapture", name];
+
+        let ignored = list(program, "--ignored")?;
+        for name in list(program, "--include-ignored")? {
+            // Other tests start this function as their child process. On its own, it does nothing.
+            if name.ends_with("subprocess_main") {
+                continue;
+            }
+
+            let options = ["--exact", "--include-ignored", "--nocapture", &name];
             let mut test = Test::new(format!("{target}::{name}"), program, options);
             test.dir = Path::new(manifest).with_file_name("");
+            test.is_ignored = ignored.contains(&name);
             tests.push(test);
         }
     }
     Ok(tests)
 }
 
-fn of_chaos(chaos: &Path, results: &Path) -> Result<Vec<Test>> {
-    let schedules = plan::SCHEDULES.map(|options| {
-        let words = ["sim"].into_iter().chain(options.split(' '));
-        Test::new(format!("chaos-sim::{options}"), chaos, words)
-    });
-    let list = output(Command::new(chaos).args(["run", "--list"]))?;
-    let names = list.lines().filter_map(|line| line.split('\t').next());
-    let scenarios = names.map(str::trim_end).map(|name| {
-        let words = ["run", "--seed", plan::SCENARIO_SEED, "--only", name];
-        Test::new(format!("chaos-run::{name}"), chaos, words)
-    });
-    let mut tests: Vec<Test> = schedules.into_iter().chain(scenarios).collect();
-    for (number, test) in tests.iter_mut().enumerate() {
-        let file = results.join(format!("{number:03}.json"));
-        test.words.extend(["--results".into(), file.into()]);
-    }
-    tests.extend(plan::OPERATORS.map(|(name, steps)| {
-        let words = ["operator", "--steps", steps];
-        Test::new(format!("chaos-operator::{name}"), chaos, words)
-    }));
-    let report = ["-c", r#"exec "$0" report "$1"/*.json"#]
-        .map(OsStr::new)
-        .into_iter()
-        .chain([chaos, results].map(Path::as_os_str));
-    tests.push(Test::new(plan::REPORT, "sh", report));
-    Ok(tests)
+/// Returns the names of the tests that a binary would run with the given option.
+fn list(program: &str, selection: &str) -> Result<Vec<String>> {
+    let listing = output(Command::new(program).args(["--list", "--format", "terse", selection]))?;
+    Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+}
+
+/// Returns the final step, which combines the results of all fault-injection tests.
+fn report(chaos: &Path, results: &Path) -> Test {
+    let script = OsStr::new(r#"exec "$0" report "$1"/*.json"#);
+    Test::new(plan::REPORT, "sh", [OsStr::new("-c"), script, chaos.as_os_str(), results.as_os_str()])
 }
 
 fn output(command: &mut Command) -> Result<String> {

@@ -71,9 +71,7 @@ async fn run(args: &Args) -> Result<bool> {
     empty(&results)?;
     remove_leftovers(&target.join("tmp"));
 
-    let mut tests = find::all(args.suite, programs, &results)?;
-    let is_wanted = |name: &str| args.only.iter().any(|part| name.contains(part));
-    tests.retain(|test| args.only.is_empty() || is_wanted(&test.name));
+    let tests = find::all(args.suite, &args.only, programs, &results)?;
     if tests.is_empty() {
         return Err("no test has this name; `make test-all` has more tests".into());
     }

@@ -1,5 +1,5 @@
-//! Says which tests `make test` leaves to `make test-all`, and which tests keep a core busy. Each
-//! entry of a list is the beginning of a test's name.
+//! Divides the tests between `make test` and `make test-rest`, and describes their load for the scheduler. Each entry in a
+//! list is a prefix of test names.
 
 use std::time::Duration;
 
@@ -7,58 +7,14 @@ use std::time::Duration;
 /// machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(900);
 
-/// The options of `quorate-chaos sim`, for one test each.
-pub(crate) const SCHEDULES: [&str; 10] = [
-    "--seed 1 --count 40",
-    "--seed 41 --count 40",
-    "--seed 81 --count 40",
-    "--seed 121 --count 40",
-    "--seed 161 --count 40",
-    "--theme shares --count 20",
-    "--theme devices --count 8",
-    "--theme bakers --count 20",
-    "--theme traitor --count 60",
-    "--theme rivals --seed 19 --count 14",
-];
-
-/// A fixed seed, so each run has the same faults. `make chaos-long` uses new seeds.
-pub(crate) const SCENARIO_SEED: &str = "11";
-
-/// The name and the steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random steps.
-pub(crate) const OPERATORS: [(&str, &str); 7] = [
-    (
-        "an old signer bridges the outage, and is still running during the recovery",
-        "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
-    ),
-    (
-        "both machines with devices are lost, and return",
-        "0 devices 3; 1 script 1,2,3; 2 wait 1; 3 off 1,2; 4 setup 3; 5 wait 1",
-    ),
-    (
-        "a restored node meets the cluster that has recovered it",
-        "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",
-    ),
-    ("a reinstalled node runs the script again", "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1"),
-    (
-        "the first node is restored to the time when it was alone",
-        "1 script 1; 2 wait 1; 3 invite 1,2,3; 4 restore 1 @2; 5 invite 3,4",
-    ),
-    (
-        "the lost cluster of a shared key returns",
-        "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 wait 1",
-    ),
-    (
-        "version 0.6.0 is upgraded, lost and restored",
-        "1 earlier 1,2,3; 2 script 1,2,3; 3 wait 1; 4 upgrade 1,2; 5 off 1,2,3; 6 setup-backup 4 @3; 7 restore 1,2 @3",
-    ),
-];
-
 /// The test that writes the report of the fault tests.
 pub(crate) const REPORT: &str = "chaos-report";
 
-/// The tests that need a rare program, or repeat a proof many times.
-const REST: &[&str] = &[
-    "chaos-",
+/// The tests in a separate build, which `make test` doesn't compile.
+const MUTANTS: &str = "mutants::";
+
+/// Tests that need software which `make test` doesn't install.
+const UNCOMMON_SOFTWARE: &[&str] = &[
     // Earlier builds
     "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version",
     "e2e::compatibility::invocations::release_passes::",
@@ -88,34 +44,88 @@ const REST: &[&str] = &[
     "e2e::cluster::power::",
 ];
 
-/// The exceptions: the fault tests of `make test`.
-const QUICK: &[&str] =
-    &["chaos-operator::a re", "chaos-run::power cut of", "chaos-sim::--seed 1 ", "chaos-sim::--theme shares"];
-
-/// These keep a core busy.
-const COMPUTES: &[&str] = &["chaos-", "simulation::", "examples"];
-
-/// The exceptions: these mostly wait.
-const WAITS: &[&str] = &["chaos-operator::"];
-
-/// These take a minute or more, alone or together. They start first, so that none runs alone at the end.
-const LONG: &[&str] = &[
-    "chaos-mutants::",
-    "chaos-operator::",
-    "chaos-run::flipped bits",
-    "chaos-run::kill -9",
-    "chaos-run::planned",
-    "chaos-run::power cut of",
+/// Slow tests that repeat a check with more seeds, faults or situations. `make test` keeps a sample of each group.
+const VARIATIONS: &[&str] = &[
+    MUTANTS,
+    REPORT,
+    // More schedules and fault scenarios
+    "scenarios::",
+    "simulation::",
+    // A fault at every possible step
+    "e2e::cluster::replace_nodes::a_replacement_survives",
     "kill_store::interrupted::",
-    "e2e::compatibility::earlier_data::",
+    "store_power::interrupted::",
+    // Every release and token, and the regeneration of test vectors
+    "e2e::api::taquito::taquito_makes",
+    "e2e::compatibility::earlier_data::the_data_of_every_later",
+    "e2e::compatibility::invocations::current_build_passes::",
+    "tokens::tokens_with_the_habits",
+    // More ways to set up, change and recover a cluster
+    "e2e::cluster::dev_command::",
+    "e2e::cluster::replace_nodes::a_cluster_of_one_node_grows",
+    "e2e::cluster::setup::",
+    // More keystore faults and key operations
+    "e2e::keys::devices::",
+    "e2e::keys::hsm_faults::",
+    "e2e::keys::hsm_outages::",
+    "e2e::keys::key_ceremonies::",
+    "e2e::keys::shared_key::",
+    "e2e::keys::two_bakers::no_attestation_is_lost",
+    // More situations on the chain
+    "e2e::status::witness::",
+];
+
+/// The samples of [`VARIATIONS`] that `make test` runs.
+const SAMPLES: &[&str] = &[
+    "scenarios::operator::a reinstalled",
+    "scenarios::run::power cut of all",
+    "scenarios::sim::--seed 1 ",
+    "scenarios::sim::--theme shares --seed 1 ",
+    "simulation::every_theme",
+    "e2e::compatibility::invocations::current_build_passes::the_script_for_5d0fd31",
+    "e2e::cluster::dev_command::a_port_in_use",
+    "e2e::cluster::dev_command::nodes_end_with",
+    "e2e::cluster::setup::connect::",
+    "e2e::cluster::setup::drill::a_drill_passes",
+    "e2e::cluster::setup::input::",
+    "e2e::cluster::setup::preflight::every_entry_point",
+    "e2e::cluster::setup::second_cluster::a_cluster_is_recovered_only_once",
+    "e2e::cluster::setup::threats::",
+    "e2e::cluster::setup::three_commands",
+    "e2e::keys::devices::devices_that_refuse_repeats",
+    "e2e::keys::devices::the_spare_signs",
+    "e2e::keys::hsm_faults::an_invalid_signature",
+    "e2e::keys::hsm_faults::no_request_is_lost",
+    "e2e::keys::shared_key::requests::a_second_baker",
+    "e2e::keys::shared_key::three_nodes_without",
+    "e2e::status::witness::a_forged_head",
+    "e2e::status::witness::a_recovered_cluster",
+    "e2e::status::witness::runs::a_second_signer_is_found",
+    "e2e::status::witness::today::a_heartbeat_that_fails",
+];
+
+/// These keep a core busy, unless they are also in [`IDLES`].
+const COMPUTES: &[&str] = &[MUTANTS, "scenarios::", "simulation::", "examples"];
+
+/// These spend most of their time waiting for a timeout.
+const IDLES: &[&str] = &["e2e::cluster::setup::", "scenarios::operator::", "softhsm::pin::"];
+
+/// The slowest tests start first, so that none of them runs alone at the end.
+const LONG: &[&str] = &[
+    MUTANTS,
+    "scenarios::operator::",
+    "scenarios::run::flipped bits",
+    "scenarios::run::kill -9",
+    "scenarios::run::planned",
+    "scenarios::run::power cut of",
+    "kill_store::",
+    "e2e::compatibility::",
     "e2e::keys::hsm_outages::every_key",
     "e2e::cluster::replace_nodes::a_replacement_survives",
-    "e2e::cluster::setup::drill::",
     "e2e::cluster::setup::no_quorum::",
-    "e2e::cluster::setup::later::the_last_machine",
-    "e2e::compatibility::upgrade::",
     "e2e::status::witness::runs::",
-    "softhsm::pin::a_pin_with_unclear_errors",
+    "softhsm::pin::a_pin_",
+    "store::wal_matrix::",
 ];
 
 /// Which tests to run.
@@ -132,6 +142,8 @@ pub(crate) enum Suite {
 /// What a test does most of the time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Load {
+    Idles,
+    /// It alternates between computing and waiting.
     Waits,
     Computes,
     /// It reads the results of all others.
@@ -140,7 +152,7 @@ pub(crate) enum Load {
 
 impl Suite {
     pub(crate) fn has(self, name: &str) -> bool {
-        let is_quick = lists(QUICK, name) || !lists(REST, name);
+        let is_quick = lists(SAMPLES, name) || !(lists(VARIATIONS, name) || lists(UNCOMMON_SOFTWARE, name));
         self == Self::All || is_quick == (self == Self::Quick)
     }
 }
@@ -148,7 +160,8 @@ impl Suite {
 pub(crate) fn load(name: &str) -> Load {
     match name {
         REPORT => Load::Last,
-        _ if lists(COMPUTES, name) && !lists(WAITS, name) => Load::Computes,
+        _ if lists(IDLES, name) => Load::Idles,
+        _ if lists(COMPUTES, name) => Load::Computes,
         _ => Load::Waits,
     }
 }
@@ -163,8 +176,8 @@ fn lists(list: &[&str], name: &str) -> bool {
 
 /// Checks that each entry fits one of these tests, so that a new name moves no test to another list.
 pub(crate) fn check<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
-    let is_old = |start: &&&str| !names.clone().any(|name| name.starts_with(**start));
-    match [REST, QUICK, COMPUTES, WAITS, LONG].into_iter().flatten().find(is_old) {
+    let is_old = |start: &&&str| **start != MUTANTS && !names.clone().any(|name| name.starts_with(**start));
+    match [UNCOMMON_SOFTWARE, VARIATIONS, SAMPLES, COMPUTES, IDLES, LONG].into_iter().flatten().find(is_old) {
         Some(start) => Err(format!("no test begins with {start:?}; update {}", file!())),
         None => Ok(()),
     }

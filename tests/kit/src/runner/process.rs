@@ -1,5 +1,6 @@
 //! The process of one test, and all that it starts.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::future::poll_fn;
@@ -9,10 +10,10 @@ use std::process::{Child, Command, Stdio};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::plan;
+use crate::plan::{self, Load};
 
 /// How long a test has to unmount its disks after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
@@ -26,6 +27,9 @@ pub(crate) struct Test {
     pub(crate) variables: Vec<(&'static str, OsString)>,
     pub(crate) dir: PathBuf,
     pub(crate) limit: Duration,
+    pub(crate) load: Load,
+    /// Whether plain `cargo test` ignores it.
+    pub(crate) is_ignored: bool,
 }
 
 /// How a test ended.
@@ -70,6 +74,8 @@ impl Test {
             variables: Vec::new(),
             dir: PathBuf::from("."),
             limit: plan::LIMIT,
+            load: plan::load(&name),
+            is_ignored: false,
             name,
         }
     }
@@ -83,6 +89,7 @@ impl Test {
             .args(&self.words)
             .envs(self.variables.clone())
             .env(test_kit::SKIPS, skips(log))
+            .env(test_kit::NEEDS, needs(log))
             .current_dir(&self.dir)
             .stdin(Stdio::null())
             .stdout(out.try_clone()?)
@@ -99,7 +106,7 @@ impl Running {
         let status = self.child.try_wait()?;
         let outcome = match (status, &self.stopped) {
             // A process in a file system that hangs may never end.
-            (None, Some((at, _))) if at.elapsed() < GRACE => return Ok(None),
+            (_, Some((at, _))) if at.elapsed() < GRACE && self.group_is_alive() => return Ok(None),
             (_, Some((_, why))) => Outcome::Failed(why.clone()),
             (None, None) => {
                 if self.started.elapsed() > self.test.limit {
@@ -108,11 +115,7 @@ impl Running {
                 return Ok(None);
             }
             (Some(status), None) if !status.success() => Outcome::Failed(status.to_string()),
-            (Some(_), None) => match fs::read_to_string(skips(&self.log)) {
-                Ok(reasons) => Outcome::Skipped(reasons.lines().next().unwrap_or_default().into()),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Outcome::Passed,
-                Err(error) => return Err(error),
-            },
+            (Some(_), None) => self.outcome_after_success()?,
         };
         Ok(Some(Ended {
             name: self.test.name.clone(),
@@ -123,11 +126,25 @@ impl Running {
         }))
     }
 
+    fn outcome_after_success(&self) -> io::Result<Outcome> {
+        if !self.test.is_ignored
+            && let Some(needs) = read_list(&needs(&self.log))?
+        {
+            return Ok(Outcome::Failed(format!("mark this test with #[ignore = \"needs {needs}\"]")));
+        }
+        Ok(read_list(&skips(&self.log))?.map_or(Outcome::Passed, Outcome::Skipped))
+    }
+
+    fn group_is_alive(&self) -> bool {
+        test_kill_process_group(Pid::from_child(&self.child)).is_ok()
+    }
+
     /// Asks the test to end. It has failed for this reason.
     pub(crate) fn stop(&mut self, why: &str) {
         if self.stopped.is_none() {
             self.stopped = Some((Instant::now(), why.to_owned()));
-            kill_process(Pid::from_child(&self.child), Signal::TERM).ok();
+            // Signal the whole group, because a scenario runs in a child of its test binary.
+            kill_process_group(Pid::from_child(&self.child), Signal::TERM).ok();
         }
     }
 }
@@ -149,6 +166,22 @@ impl Drop for Running {
 
 fn skips(log: &Path) -> PathBuf {
     log.with_extension("skipped")
+}
+
+fn needs(log: &Path) -> PathBuf {
+    log.with_extension("needs")
+}
+
+/// Joins the distinct lines of a file with commas, or returns `None` if the test didn't write the file.
+fn read_list(file: &Path) -> io::Result<Option<String>> {
+    let text = match fs::read_to_string(file) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
+    };
+
+    let lines: BTreeSet<&str> = text.lines().collect();
+    Ok(Some(Vec::from_iter(lines).join(", ")))
 }
 
 /// The numbers of fields in `/proc/PID/stat`, as in proc(5).

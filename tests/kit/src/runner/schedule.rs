@@ -21,23 +21,38 @@ pub(crate) struct Places {
     all: usize,
     /// For tests that keep a core busy.
     computing: usize,
+    /// For all tests except those that mostly sit out timeouts.
+    active: usize,
 }
 
 impl Places {
     pub(crate) fn new(cores: usize, jobs: Option<NonZeroUsize>) -> Self {
         // More clusters than these would wait for one disk.
         let cores = cores.min(8);
-        Self { all: jobs.map_or(3 * cores, NonZeroUsize::get), computing: cores }
+        match jobs {
+            Some(jobs) => Self { all: jobs.get(), active: jobs.get(), computing: cores },
+            None => Self { all: 4 * cores, active: 5 * cores / 2, computing: cores },
+        }
     }
 
-    fn may_start(self, test: &Test, running: &[Running], waiting: usize) -> bool {
-        let computes = |it: &&Running| plan::load(&it.test.name) == Load::Computes;
-        match plan::load(&test.name) {
-            _ if running.len() >= self.all => false,
-            Load::Last => running.is_empty() && waiting == 1,
-            Load::Computes => running.iter().filter(computes).count() < self.computing,
-            Load::Waits => true,
+    /// Returns the position of the first waiting test that can start now.
+    fn next(self, waiting: &[Test], running: &[Running]) -> Option<usize> {
+        if running.len() >= self.all {
+            return None;
         }
+
+        let count = |load| running.iter().filter(|running| running.test.load == load).count();
+        let computing = count(Load::Computes);
+        let active = computing + count(Load::Waits);
+        let idle = count(Load::Idles);
+
+        waiting.iter().position(|test| match test.load {
+            Load::Last => running.is_empty() && waiting.len() == 1,
+            Load::Computes => active < self.active && computing < self.computing,
+            Load::Waits => active < self.active,
+            // Idle tests alone would leave the cores unused.
+            Load::Idles => idle < self.active,
+        })
     }
 }
 
@@ -53,8 +68,7 @@ pub(crate) async fn run(
     waiting.sort_by_cached_key(|test| Reverse(plan::is_long(&test.name)));
     let (mut running, mut stop, mut is_stopped) = (Vec::new(), pin!(stop), false);
     while !(waiting.is_empty() && running.is_empty()) {
-        let may_start = |test: &Test| places.may_start(test, &running, waiting.len());
-        if let Some(next) = waiting.iter().position(may_start) {
+        if let Some(next) = places.next(&waiting, &running) {
             let test = waiting.remove(next);
             let name = test.name.replace(|it: char| !it.is_alphanumeric(), "_");
             running.push(test.start(&logs.join(name).with_extension("log"))?);
@@ -131,6 +145,17 @@ mod tests {
             failed("d", "exit status: 4"),
         ];
         assert_eq!(outcomes(tests.into(), dir.path(), pending()).await, expected);
+    }
+
+    #[tokio::test]
+    async fn a_test_with_a_requirement_fails_unless_it_is_marked_as_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        let [mut marked, unmarked] = ["a", "b"].map(|name| shell(name, "echo root >$QUORATE_NEEDS", dir.path()));
+        marked.is_ignored = true;
+
+        let expected =
+            [("a".to_owned(), Outcome::Passed), failed("b", r#"mark this test with #[ignore = "needs root"]"#)];
+        assert_eq!(outcomes(vec![marked, unmarked], dir.path(), pending()).await, expected);
     }
 
     #[tokio::test]

@@ -19,13 +19,11 @@ pub(crate) struct Rig {
 
 impl Rig {
     /// Mounts a file system. Without FUSE, prints a message and returns `None`.
-    pub(crate) fn start(options: Options) -> Option<Self> {
-        if !possible() {
-            return None;
-        }
+    pub(crate) fn start(options: Options) -> Self {
+        require_fuse();
         let directory = tempfile::tempdir().unwrap();
         let mount = Mount::start(directory.path(), options).unwrap();
-        Some(Self { control: mount.control(), mount, directory })
+        Self { control: mount.control(), mount, directory }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -62,11 +60,6 @@ impl Rig {
     }
 }
 
-/// Returns whether this machine can mount FUSE file systems. Prints a message if not.
-pub(crate) fn possible() -> bool {
-    lossyfs::available().inspect_err(|error| test_kit::skip(&error.to_string())).is_ok()
-}
-
-pub(crate) fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
+pub(crate) fn require_fuse() {
+    test_kit::require_ok("FUSE", lossyfs::available());
 }

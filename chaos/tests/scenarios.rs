@@ -1,0 +1,135 @@
+//! Registers the fault-injection scenarios as Cargo tests: simulated schedules, faults on real nodes and operator errors.
+//!
+//! Each test runs `quorate-chaos` in a child process, because a scenario needs the main thread and its own signal handlers.
+
+use std::process::{Command, ExitCode};
+
+use chaos::results::results_dir;
+use libtest_mimic::{Arguments, Completion, Failed, Trial};
+
+/// The options of `quorate-chaos sim` for a first sample of schedules.
+const SAMPLE_SCHEDULES: [&str; 2] = ["--seed 1 --count 10", "--theme shares --seed 1 --count 5"];
+
+const REMAINING_SCHEDULES: [&str; 10] = [
+    "--seed 11 --count 30",
+    "--seed 41 --count 40",
+    "--seed 81 --count 40",
+    "--seed 121 --count 40",
+    "--seed 161 --count 40",
+    "--theme shares --seed 6 --count 15",
+    "--theme devices --count 8",
+    "--theme bakers --count 20",
+    "--theme traitor --count 60",
+    "--theme rivals --seed 19 --count 14",
+];
+
+/// A fixed seed gives every run the same faults. `make chaos-long` uses new seeds.
+const SCENARIO_SEED: &str = "11";
+
+const SLOW: &str = "slow, so only `make test-all` runs it";
+
+/// The name and steps of each run of `quorate-chaos operator`. `make chaos-operator` plays random steps.
+const OPERATOR_RUNS: [(&str, &str); 7] = [
+    (
+        "an old signer bridges the outage, and is still running during the recovery",
+        "1 script 1,2,3; 2 wait 1; 3 reinstall 1,2,3; 4 old-signer 1; 5 setup-backup 1 @2",
+    ),
+    (
+        "both machines with devices are lost, and return",
+        "0 devices 3; 1 script 1,2,3; 2 wait 1; 3 off 1,2; 4 setup 3; 5 wait 1",
+    ),
+    (
+        "a restored node meets the cluster that has recovered it",
+        "1 script 1; 2 wait 1; 3 off 1; 4 setup-backup 2 @2; 5 wait 1; 6 restore 1 @1",
+    ),
+    ("a reinstalled node runs the script again", "1 script 1,2,3; 2 wait 1; 3 reinstall 1; 4 script 1"),
+    (
+        "the first node is restored to the time when it was alone",
+        "1 script 1; 2 wait 1; 3 invite 1,2,3; 4 restore 1 @2; 5 invite 3,4",
+    ),
+    (
+        "the lost cluster of a shared key returns",
+        "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 wait 1",
+    ),
+    (
+        "version 0.6.0 is upgraded, lost and restored",
+        "1 earlier 1,2,3; 2 script 1,2,3; 3 wait 1; 4 upgrade 1,2; 5 off 1,2,3; 6 setup-backup 4 @3; 7 restore 1,2 @3",
+    ),
+];
+
+struct Scenario {
+    name: String,
+    command: Command,
+    /// Why plain `cargo test` doesn't run it.
+    ignore_reason: Option<String>,
+}
+
+fn main() -> ExitCode {
+    let arguments = Arguments::from_args();
+
+    let mut scenarios = Vec::new();
+    scenarios.extend(SAMPLE_SCHEDULES.map(|options| Scenario::simulated(options, None)));
+    scenarios.extend(REMAINING_SCHEDULES.map(|options| Scenario::simulated(options, Some(SLOW))));
+    scenarios.extend(chaos::real::catalog().map(|(name, needs)| Scenario::on_real_nodes(name, &needs)));
+
+    // `quorate-chaos report` combines these files, in order.
+    for (number, scenario) in scenarios.iter_mut().enumerate() {
+        let file = results_dir().join(format!("results/{number:03}.json"));
+        scenario.command.arg("--results").arg(file);
+    }
+    scenarios.extend(OPERATOR_RUNS.map(|(name, steps)| Scenario::operator(name, steps)));
+
+    let trials = scenarios.into_iter().map(|scenario| scenario.into_trial(&arguments)).collect();
+    libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+impl Scenario {
+    fn simulated(options: &str, ignore_reason: Option<&str>) -> Self {
+        let mut command = quorate_chaos();
+        command.arg("sim").args(options.split(' '));
+        Self { name: format!("sim::{options}"), command, ignore_reason: ignore_reason.map(str::to_owned) }
+    }
+
+    fn on_real_nodes(name: &str, needs: &[&str]) -> Self {
+        let mut command = quorate_chaos();
+        command.args(["run", "--seed", SCENARIO_SEED, "--only", name]);
+
+        let reason = if needs.is_empty() { SLOW.to_owned() } else { format!("needs {}", needs.join(", ")) };
+        Self { name: format!("run::{name}"), command, ignore_reason: Some(reason) }
+    }
+
+    fn operator(name: &str, steps: &str) -> Self {
+        let mut command = quorate_chaos();
+        command.args(["operator", "--steps", steps]);
+        Self { name: format!("operator::{name}"), command, ignore_reason: Some("needs root and HAProxy".to_owned()) }
+    }
+
+    fn into_trial(self, arguments: &Arguments) -> Trial {
+        let Self { name, command, ignore_reason } = self;
+        let is_ignored = ignore_reason.is_some();
+
+        // The harness only prints a reason when a test ignores itself at run time.
+        if let Some(reason) = ignore_reason
+            && !(arguments.ignored || arguments.include_ignored)
+        {
+            return Trial::ignorable_test(name, || Ok(Completion::ignored_with(reason)));
+        }
+
+        let show_output = arguments.nocapture;
+        Trial::test(name, move || run(command, show_output)).with_ignored_flag(is_ignored)
+    }
+}
+
+fn quorate_chaos() -> Command {
+    Command::new(env!("CARGO_BIN_EXE_quorate-chaos"))
+}
+
+fn run(mut command: Command, show_output: bool) -> Result<(), Failed> {
+    let output = if show_output { command.spawn()?.wait_with_output()? } else { command.output()? };
+    if output.status.success() {
+        return Ok(());
+    }
+
+    let log = [output.stdout, output.stderr].concat();
+    Err(format!("{command:?} failed ({})\n{}", output.status, String::from_utf8_lossy(&log)).into())
+}
