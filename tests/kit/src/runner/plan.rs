@@ -54,6 +54,8 @@ const VARIATIONS: &[&str] = &[
     // A fault at every possible step
     "e2e::cluster::replace_nodes::a_replacement_survives",
     "kill_store::interrupted::",
+    "store::wal_matrix::damage_to_any_file",
+    "store::wal_matrix::the_damage_matrix_holds_for_uncommitted",
     "store_power::interrupted::",
     // Every release and token, and the regeneration of test vectors
     "e2e::api::taquito::taquito_makes",
@@ -66,6 +68,7 @@ const VARIATIONS: &[&str] = &[
     "e2e::cluster::setup::",
     // More keystore faults and key operations
     "e2e::keys::devices::",
+    "e2e::keys::hsm_crashes::one_signature_is_released_with_tokens_and",
     "e2e::keys::hsm_faults::",
     "e2e::keys::hsm_outages::",
     "e2e::keys::key_ceremonies::",
@@ -118,6 +121,7 @@ const LONG: &[&str] = &[
     "scenarios::run::kill -9",
     "scenarios::run::planned",
     "scenarios::run::power cut of",
+    "examples",
     "kill_store::",
     "e2e::compatibility::",
     "e2e::keys::hsm_outages::every_key",
