@@ -219,7 +219,8 @@ impl Preflight {
     async fn confirm(&self, hazard: &Hazard) -> Result<(), ExitError> {
         let declined = if self.entry_point == EntryPoint::Restart {
             "the node was not started. Resolve the warning above, and run this command again.\n\
-             If you are still migrating and have not enrolled a key, it is safe to answer yes."
+             Answer yes only if this cluster has no enrolled key yet (`setup` enrolls one for you).\n\
+             If you are not sure, stop the other signer first."
                 .to_owned()
         } else {
             format!("no key was enrolled, because {hazard}.")

@@ -68,6 +68,7 @@ fn a_drill_fails_if_the_baker_reaches_no_other_node() {
 #[test]
 #[ignore = "needs pkill"]
 fn the_node_comes_back_after_the_command_was_killed() {
+    test_kit::need("pkill");
     let site = Site::of_three();
     let status = format!("/proc/{}/status", site.pid(2).as_raw_nonzero());
     let is_frozen = || fs::read_to_string(&status).unwrap().contains("State:\tT");

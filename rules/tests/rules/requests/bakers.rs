@@ -5,7 +5,7 @@ use tezos::{Kind, PublicKey};
 
 use super::{block, level_round, message};
 
-/// Returns a request key: one of `bootstrap2` to `bootstrap4` of every Tezos sandbox.
+/// Returns a authorized key: one of `bootstrap2` to `bootstrap4` of every Tezos sandbox.
 pub(crate) fn baker(name: char) -> PublicKey {
     let text = match name {
         'A' => "edpktzNbDAUjUk697W7gYg2CRuBQjyPxbEg8dLccYYwKSKvkPvjtV9",

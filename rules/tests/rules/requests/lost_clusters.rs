@@ -26,7 +26,7 @@ pub(crate) fn remember(add: LostCluster) -> OperatorCommand {
     OperatorCommand::LostCluster { id: ID, add, signed }
 }
 
-/// Returns what one of several nodes knows.
+/// Returns a lost cluster with the given node, stop status and fencing order signature.
 pub(crate) fn knows(node: u64, stopped: bool, order: u8) -> LostCluster {
     let mut known = lost_cluster();
     let (_, LostNode { member, .. }) = known.nodes.pop_first().unwrap();
