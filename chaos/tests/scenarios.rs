@@ -48,7 +48,7 @@ const OPERATOR_RUNS: [(&str, &str); 7] = [
         "1 script 1; 2 wait 1; 3 invite 1,2,3; 4 restore 1 @2; 5 invite 3,4",
     ),
     (
-        "the lost cluster of a shared key returns",
+        "the lost cluster of a threshold key returns",
         "1 split 1,2,3; 2 wait 1; 3 off 1,2,3; 4 setup-backup 4,5,6 @2; 5 wait 1",
     ),
     (
