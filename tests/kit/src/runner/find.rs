@@ -31,8 +31,15 @@ pub(crate) fn all(suite: Suite, filters: &[String], programs: &Path, results: &P
     tests.push(report(&programs.join("quorate-chaos"), results));
     plan::check(tests.iter().map(|test| test.name.as_str()))?;
 
-    tests.retain(|test| suite.has(&test.name));
     tests.retain(|test| filters.is_empty() || filters.iter().any(|filter| test.name.contains(filter)));
+    if tests.is_empty() {
+        return Err(format!("no test's name contains any of {filters:?}").into());
+    }
+
+    tests.retain(|test| suite.has(&test.name));
+    if tests.is_empty() {
+        return Err("the matching tests belong to another suite; use `make test-all` with the same ONLY".into());
+    }
     Ok(tests)
 }
 

@@ -72,9 +72,6 @@ async fn run(args: &Args) -> Result<bool> {
     remove_leftovers(&target.join("tmp"));
 
     let tests = find::all(args.suite, &args.only, programs, &results)?;
-    if tests.is_empty() {
-        return Err("no test has this name; `make test-all` has more tests".into());
-    }
     let build = Duration::from_secs(args.built_in) + started.elapsed();
 
     let started = Instant::now();
