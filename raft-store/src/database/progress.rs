@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::storage::IOFlushed;
 use parking_lot::{Mutex, MutexGuard};
+#[cfg(feature = "memory")]
 use rules::mutant::{self, Mutant};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -127,6 +128,7 @@ impl Progress {
     }
 }
 
+#[cfg(feature = "memory")]
 impl Job {
     /// Returns whether the active mutant does not wait for the sync of this job.
     pub(crate) fn skips_sync(&self) -> bool {
