@@ -34,7 +34,7 @@ async fn a_module_process_has_only_what_it_needs_r32() {
     // Only root can read more, because the process is not dumpable.
     test_kit::require_root();
     let environment = read("environ");
-    let names: BTreeSet<_> = environment.split('\0').filter_map(|it| it.split('=').next()).collect();
+    let names: BTreeSet<_> = environment.split('\0').filter_map(|variable| variable.split('=').next()).collect();
     assert!(!names.contains("PATH"), "{names:?}");
     assert!(names.contains("SOFTHSM2_CONF") && names.contains("HOME"), "{names:?}");
     assert!(!environment.contains("secret pin"), "the PIN is in its environment");
