@@ -9,6 +9,10 @@ use test_kit::wait_for_blocking;
 
 use crate::support::world::PATIENCE;
 
+/// Printed, with firewall rules, if adding nodes takes more than 20 seconds. That depends on how busy the machine is, so
+/// transcripts leave it out.
+const SLOW_JOIN_HINT: &str = "This takes long. If your nodes have firewalls, run on each:";
+
 /// A command in a terminal that does not repeat what is typed.
 pub(super) struct Terminal {
     script: Child,
@@ -64,12 +68,22 @@ impl Terminal {
     fn expect(&mut self, expected: &str, may_skip: bool) {
         while let Ok(word) = self.words.recv_timeout(PATIENCE * 2) {
             let fits = word == expected || expected == "*";
-            self.seen.push(word);
+            self.seen.push(word.clone());
             if fits {
                 return;
-            } else if !may_skip {
+            }
+            if may_skip {
+                continue;
+            }
+
+            let mut hint = SLOW_JOIN_HINT.split(' ');
+            if hint.next() != Some(&word) {
                 break;
             }
+            for hint_word in hint {
+                self.expect(hint_word, false);
+            }
+            return self.expect(expected, true);
         }
         let rest: Vec<_> = std::iter::from_fn(|| self.words.recv_timeout(PATIENCE / 30).ok()).collect();
         panic!("expected {expected:?} at the end of:\n{}\nwhich continues:\n{}", self.seen.join(" "), rest.join(" "));
