@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A module imports only those after it.
-const ORDER: [&str; 19] = [
+const ORDER: [&str; 20] = [
     "run",
     "admin",
     "ops",
@@ -14,9 +14,10 @@ const ORDER: [&str; 19] = [
     "witness",
     "sign",
     "cluster",
-    "keys",
     "http",
     "peers",
+    "hello",
+    "keys",
     "metrics",
     "request",
     "config",

@@ -19,12 +19,10 @@ use super::peer_server::HelloReply;
 use super::{Inner, peer_timeout};
 use crate::config::stretch;
 use crate::exit::{Exit, ExitError};
+use crate::hello::pad;
 use crate::peers::peer_table::NumberedHello;
 use crate::peers::transport::{PACKET_MAX, Peer, RequestKind};
 use crate::peers::trust::PeerTrust;
-
-/// The tag of the bytes in a hello that only make it longer.
-const PADDING_TAG: u8 = 4;
 
 /// Runs until it is aborted.
 pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
@@ -75,7 +73,7 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
 fn padded(mut numbered: NumberedHello) -> Result<Vec<u8>, CodecError> {
     let missing = usize::from(PACKET_MAX).saturating_sub(codec::encode(&numbered)?.len());
     if !mutant::active(Mutant::HelloNotPadded) {
-        numbered.hello.more.insert(PADDING_TAG, vec![0; missing]);
+        pad(&mut numbered.hello, missing);
     }
     codec::encode(&numbered)
 }
@@ -129,7 +127,7 @@ impl Inner {
             self.peers.record_restore(id, boot, sign);
         }
         let peer = Peer { id, key: member.fingerprint };
-        self.receive_hello(raft_node, peer, &hello);
+        self.receive_hello(raft_node, peer, &hello.decode());
         Ok(trust)
     }
 

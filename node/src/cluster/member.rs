@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
-use raft_store::codec;
 use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::database::Log;
 use raft_store::hello::Hello;
@@ -21,11 +20,10 @@ use rules::names::Version;
 use rules::state::{NodeStatus, State};
 use tokio::time::Instant;
 
-use super::progress::STUCK_TAG;
 use super::view::View;
 use super::{Inner, peer_timeout, state_check};
 use crate::exit::{Exit, ExitError};
-use crate::peers::peer_table::{Leadership, NumberedHello, TRUSTED_TAG};
+use crate::peers::peer_table::{Leadership, NumberedHello, ReceivedHello};
 use crate::peers::pins::Pins;
 use crate::peers::transport::Peer;
 use crate::peers::trust::PeerTrust;
@@ -120,14 +118,15 @@ impl Inner {
             let state = replica.state();
             (state.applied().map(|id| id.index), state.hash())
         };
-        let mut more = self.more.lock().clone();
-        let trusted = codec::encode(&self.peers.trusted_boots());
-        more.extend(trusted.map(|trusted| (TRUSTED_TAG, trusted)));
-        capabilities.add_to(&mut more);
-        if self.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk) {
-            more.insert(STUCK_TAG, Vec::new());
-        }
-        self.add_rivals(&mut more);
+
+        let mut extensions = self.published.lock().clone();
+        extensions.trusted_boots = Some(self.peers.trusted_boots());
+        extensions.shares = capabilities.shares;
+        extensions.device_keys = capabilities.device_keys;
+        extensions.votes_only = capabilities.votes_only;
+        extensions.stuck = self.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk);
+        self.add_rivals(&mut extensions);
+
         let hello = Hello {
             cluster: raft_node.binding.cluster_id,
             fingerprint: self.data_dir.fingerprint(),
@@ -148,20 +147,22 @@ impl Inner {
             peer_addresses: self.peers.addresses(),
             version: Version::own(),
             clock: (self.clock)(),
-            more,
+            more: extensions.encode(),
         };
         NumberedHello { sequence: *sequence, hello }
     }
 
     /// Decides whether to trust the sender of a hello.
-    pub(super) fn receive_hello(&self, raft_node: &RaftNode, peer: Peer, hello: &NumberedHello) -> PeerTrust {
+    pub(super) fn receive_hello(&self, raft_node: &RaftNode, peer: Peer, hello: &ReceivedHello) -> PeerTrust {
         if raft_node.is_removed(peer.id) {
             return PeerTrust::Removed;
         }
         let (cluster, leadership) = (raft_node.binding.cluster_id, raft_node.leadership());
         let trust = self.peers.receive_hello(peer, cluster, hello, leadership);
-        if trust == PeerTrust::Trusted {
-            self.take_last_signed(&hello.hello);
+        if trust == PeerTrust::Trusted
+            && let Some(batch) = &hello.extensions.signing_history
+        {
+            self.merge_history(batch.clone());
         }
         trust
     }

@@ -201,14 +201,11 @@ fn check_ready(
     }
     // The key of a node that does not respond is lost already.
     let silent = peer_timeout(&cluster.0.times).saturating_mul(2);
-    let alive = |id: &u64| {
-        let peer = view.peers.get(id)?;
-        hello(id).filter(|_| peer.age().is_some_and(|age| age < silent))
-    };
+    let alive = |id: &u64| view.peers.get(id).filter(|peer| peer.age().is_some_and(|age| age < silent));
     let own = cluster.capabilities();
     let node = |id: u64| match id == metrics.id {
         true => Some((id, own.clone())),
-        false => Some((id, Capabilities::of(alive(&id)?))),
+        false => Some((id, Capabilities::of_trusted(alive(&id)?)?)),
     };
     let now = membership.voter_ids().filter_map(node).collect();
     let then = voters.iter().copied().filter_map(node).collect();

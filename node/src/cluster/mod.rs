@@ -25,7 +25,6 @@ mod view_loop;
 #[expect(clippy::arithmetic_side_effects, reason = "a deadline of a test is near")]
 pub(crate) mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use std::{fmt, future};
@@ -50,8 +49,8 @@ use self::member::RaftNode;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
 pub use self::requests::{Forwarded, KeyHolder};
 pub(crate) use self::requests::{KeyReceiver, after};
+pub use self::rivals::card_at;
 pub(crate) use self::rivals::proven;
-pub use self::rivals::{Card, Claim, LastSigned, card_at};
 pub use self::shares::NodeShares;
 pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
@@ -59,6 +58,8 @@ pub use self::view::View;
 pub(crate) use self::view::responds;
 use crate::config::{Snapshots, Times};
 use crate::exit::{Exit, ExitError};
+use crate::hello::Extensions;
+pub use crate::hello::card::{Card, Claim, LastSigned};
 use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::link::Clients;
 use crate::peers::peer_table::PeerTable;
@@ -105,8 +106,8 @@ struct Inner {
     capabilities: watch::Sender<Capabilities>,
     key_holder: Mutex<Option<Arc<dyn KeyHolder>>>,
     key_receiver: OnceLock<Weak<dyn KeyReceiver>>,
-    /// The field `more` of its hellos.
-    more: Mutex<BTreeMap<u8, Vec<u8>>>,
+    /// The extensions that other modules have published.
+    published: Mutex<Extensions>,
     transfer: Mutex<Option<Transfer>>,
     /// Why this node must stop.
     exit_error: watch::Sender<Option<ExitError>>,
@@ -207,9 +208,9 @@ impl Cluster {
         urgent.send_modify(|last| *last = index.max(*last));
     }
 
-    /// Adds something to all later hellos. Versions that do not know its tag ignore it.
-    pub(crate) fn add_to_hellos(&self, tag: u8, bytes: Vec<u8>) {
-        self.0.more.lock().insert(tag, bytes);
+    /// Updates the extensions that all later hellos carry.
+    pub(crate) fn publish(&self, update: impl FnOnce(&mut Extensions)) {
+        update(&mut self.0.published.lock());
     }
 
     /// Waits until this node must stop, and returns why. It signs nothing from then on.

@@ -109,7 +109,8 @@ impl Inner {
         let raft_node = self.check_sender(peer, request.kind, boot)?;
         match request.kind {
             RequestKind::Hello => {
-                let received: NumberedHello = codec::decode(&body).map_err(not_handled)?;
+                let numbered: NumberedHello = codec::decode(&body).map_err(not_handled)?;
+                let received = numbered.decode();
                 let trust = self.receive_hello(raft_node, peer, &received);
                 // It rejects messages until it knows that it is trusted, so it may have missed the first one.
                 let is_news = |it: Leadership| received.hello.vote != Some(it.vote);

@@ -20,9 +20,6 @@ use super::{Inner, View, responds};
 use crate::config::Times;
 use status::Stuck;
 
-/// The tag in the hello of a node that is [`Stuck::Disk`].
-pub(super) const STUCK_TAG: u8 = 5;
-
 /// The goals of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
@@ -70,7 +67,7 @@ impl Progress {
                 positions.insert(*id, (Some(hello.boot), stored.min(hello.applied), at));
                 newest = newest.max(hello.committed.map(|id| id.index));
                 newest = newest.max(stored.filter(|_| view.leader == Some(*id)));
-                stuck.extend(hello.more.contains_key(&STUCK_TAG).then_some((*id, Stuck::Disk)));
+                stuck.extend(peer.extensions.stuck.then_some((*id, Stuck::Disk)));
             }
         }
         // A node gets missing entries only from a leader.

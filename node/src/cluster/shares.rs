@@ -44,10 +44,9 @@ impl View {
     pub(crate) fn has_partners(&self, key: &PublicKeyHash, own: &Holding) -> bool {
         let helps = |id: u64, share: &ShareReport| match self.peers.get(&id) {
             _ if self.me == Some(id) => own.has(id, share.id),
-            Some(peer) if !peer.has_ended() && !self.silent.contains(&id) => peer.hello.as_ref().is_none_or(|hello| {
-                let shares = Capabilities::shares_in(hello);
-                shares.get(key).is_some_and(|other| other.has(id, share.id))
-            }),
+            Some(peer) if !peer.has_ended() && !self.silent.contains(&id) => {
+                peer.hello.is_none() || peer.extensions.shares.get(key).is_some_and(|other| other.has(id, share.id))
+            }
             Some(_) | None => false,
         };
         let mut shares = own.shares.iter().filter(|share| self.me == Some(share.holder));

@@ -73,7 +73,7 @@ impl Cluster {
             capabilities: watch::Sender::new(Capabilities::default()),
             key_holder: Mutex::default(),
             key_receiver: OnceLock::new(),
-            more: Mutex::default(),
+            published: Mutex::default(),
             transfer: Mutex::default(),
             exit_error: watch::Sender::new(None),
             append_at: Mutex::new(Instant::now()),

@@ -131,7 +131,7 @@ impl Observer {
         let is_heard = own || peer.is_some_and(|peer| responds(peer, &self.config.times) && !peer.has_ended());
         let capabilities = match own {
             true => self.cluster.capabilities(),
-            false => hello.map(Capabilities::of).unwrap_or_default(),
+            false => peer.and_then(Capabilities::of).unwrap_or_default(),
         };
         let call_error = peer.and_then(|peer| peer.call_error.clone());
         let facts = NodeFacts {

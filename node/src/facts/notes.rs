@@ -16,9 +16,6 @@ use super::{Observer, load, microseconds, milliseconds, store};
 use crate::cluster::View;
 use crate::input::foreign;
 
-/// The tag of a [`Note`] in a hello.
-const TAG: u8 = 0;
-
 /// The file with the names of the other nodes, so that a dead one keeps its name.
 const FILE: &str = "names.json";
 /// The file with the key of this node, and its last drill.
@@ -113,7 +110,7 @@ impl Observer {
             return foreign(&serde_json::to_vec(&self.own_note(view)).ok()?).ok();
         }
         let peer = view.peers.get(&id)?;
-        let mut note: Note = foreign(peer.hello.as_ref()?.more.get(&TAG)?).ok()?;
+        let mut note = peer.extensions.note.clone()?;
         for unsigned in &mut note.unsigned {
             unsigned.last.age_s = unsigned.last.age_s.saturating_add(peer.age()?.as_secs());
         }
@@ -133,7 +130,8 @@ impl Observer {
         let is_gone = UdpSocket::bind((self.config.peers_listen.ip(), 0))
             .is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable);
         self.faults.set("address", is_gone.then_some(Fault::AddressGone));
-        self.cluster.add_to_hellos(TAG, serde_json::to_vec(&self.own_note(view)).unwrap_or_default());
+        let note = self.own_note(view);
+        self.cluster.publish(|extensions| extensions.note = Some(note));
         let names = view.members.iter().filter_map(|(id, member)| {
             Some((member.fingerprint, self.name_of(&self.note_of(view, *id).unwrap_or_default(), member.fingerprint)?))
         });

@@ -2,42 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use status::Finding;
 use tezos::PublicKeyHash;
 
 use super::{Observer, store};
 use crate::cluster::{View, some};
-use crate::witness::Records;
-
-/// The tag of a [`Report`] in a hello.
-const TAG: u8 = 1;
+use crate::hello::{Records, WitnessReport};
 
 /// The file with the findings, so that a restart does not end their alert.
 pub(super) const FILE: &str = "other-signers.json";
 
-/// What a node tells the others.
-#[derive(Default, Deserialize, Serialize)]
-#[serde(default)]
-struct Report {
-    records: Records,
-    /// Why it would not see another signer.
-    blind: Option<String>,
-    /// Only versions up to 0.6.0 read this.
-    has_heartbeat: bool,
-}
-
 impl Observer {
-    fn report_of(&self, view: &View, id: u64) -> Option<Report> {
+    fn report_of(&self, view: &View, id: u64) -> Option<WitnessReport> {
         if view.me != Some(id) {
-            let hello = view.peers.get(&id)?.trusted_hello()?;
-            return crate::input::foreign(hello.more.get(&TAG)?).ok();
+            return view.peers.get(&id)?.trusted_extensions()?.witness.clone();
         }
         let blind = match self.config.octez_node {
             Some(_) => self.witness.blind(),
             None => Some("the leader has no `octez_node` in node.toml".to_owned()),
         };
-        Some(Report { records: Records::default(), blind, has_heartbeat: self.config.heartbeat_url.is_some() })
+        Some(WitnessReport { records: Records::default(), blind, has_heartbeat: self.config.heartbeat_url.is_some() })
     }
 
     /// Returns why the leader would not see another signer.
@@ -62,8 +46,8 @@ impl Observer {
             findings: some(findings.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
             tallies: some(tallies.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
         };
-        let report = Report { records, ..self.report_of(view, me).unwrap_or_default() };
-        self.cluster.add_to_hellos(TAG, serde_json::to_vec(&report).unwrap_or_default());
+        let report = WitnessReport { records, ..self.report_of(view, me).unwrap_or_default() };
+        self.cluster.publish(|extensions| extensions.witness = Some(report));
         if findings != *stored {
             if let Err(error) = store(&self.config.data_dir.join(FILE), &findings) {
                 tracing::warn!(%error, "cannot store why keys were disabled");

@@ -9,7 +9,7 @@ use status::{Note, OldNode};
 use tezos::{Curve, PublicKey, PublicKeyHash};
 
 use super::Observer;
-use crate::cluster::{Capabilities, View};
+use crate::cluster::View;
 
 impl Observer {
     fn notes_of_peers(&self, view: &View) -> impl Iterator<Item = Note> {
@@ -18,8 +18,8 @@ impl Observer {
 
     pub(super) fn shared_keys(&self, view: &View) -> BTreeSet<PublicKeyHash> {
         // Version 0.6.0 has nothing in its notes.
-        let hellos = view.members.keys().filter_map(|id| view.peers.get(id)?.hello.as_ref());
-        let held = hellos.flat_map(|hello| Capabilities::shares_in(hello).into_keys());
+        let peers = view.members.keys().filter_map(|id| view.peers.get(id));
+        let held = peers.flat_map(|peer| peer.extensions.shares.keys().copied());
         let noted = self.notes_of_peers(view).flat_map(|note| note.shared.into_keys());
         let all = self.keyring.records().0.into_keys().chain(held).chain(noted);
         all.filter(|key| key.curve() == Curve::Bls12_381).collect()

@@ -176,7 +176,7 @@ pub(crate) mod tests {
             let key = hello.fingerprint;
             let hello = NumberedHello { sequence: 1, hello };
             let peer = Peer { id: peer, key };
-            let trust = self.filter.peers.receive_hello(peer, [0; 16], &hello, None);
+            let trust = self.filter.peers.receive_hello(peer, [0; 16], &hello.decode(), None);
             assert_eq!(trust, PeerTrust::Trusted);
         }
 

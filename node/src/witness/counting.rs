@@ -12,9 +12,9 @@ use tezos::{ChainId, Kind, Level, PublicKeyHash};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Witness;
-use super::tally::{Count, Day, Tally};
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::hello::tally::{Count, Day, Tally};
 use crate::octez_node::OctezNode;
 use crate::octez_node::delegate::Position;
 use crate::sign::chain_head::ChainHead;

@@ -10,19 +10,14 @@
 mod counting;
 mod metrics;
 mod rule;
-mod tally;
 mod watching;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rules::state::{EnrolledKey, State};
-use serde::{Deserialize, Serialize};
-use status::Finding;
-use tezos::PublicKeyHash;
+use rules::state::State;
 
-pub(crate) use tally::Tally;
+use crate::hello::Records;
 pub use watching::Mempool;
 
 /// What this node knows from the chain. Cheap to clone.
@@ -35,14 +30,6 @@ struct Inner {
     /// Why this node, as the leader, would not see another signer.
     blind: Mutex<Option<String>>,
     missed: metrics::Missed,
-}
-
-/// The records that nodes exchange.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub(crate) struct Records {
-    pub(crate) findings: BTreeMap<PublicKeyHash, Finding>,
-    pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
 }
 
 impl Witness {
@@ -76,19 +63,5 @@ impl Witness {
     /// Returns why this node, as the leader, would not see another signer.
     pub(crate) fn blind(&self) -> Option<String> {
         self.0.blind.lock().clone()
-    }
-}
-
-impl Records {
-    /// Returns the number of pending denunciations for the baker of a key.
-    pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
-        let tally = self.tallies.get(&hash);
-        tally.map_or(0, |tally| tally.denunciations)
-    }
-
-    /// Returns the finding that has disabled a key. The next command about the key ends it.
-    pub(crate) fn finding(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<&Finding> {
-        let finding = self.findings.get(&hash);
-        finding.filter(|finding| !key.enabled && finding.generation == key.generation)
     }
 }

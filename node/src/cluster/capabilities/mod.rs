@@ -3,21 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_store::codec;
-use raft_store::hello::Hello;
 use rules::member::{DiskHealth, Power};
 use tezos::PublicKeyHash;
 
 use crate::keys::Keyring;
 use crate::keys::device::{Answer, Attempt};
 use crate::keys::share::Holdings;
-
-/// The tag of [`Capabilities::shares`] in a hello.
-const SHARES_TAG: u8 = 3;
-/// That of [`Capabilities::device_keys`].
-const DEVICES_TAG: u8 = 8;
-/// That of [`Capabilities::votes_only`].
-const VOTES_ONLY_TAG: u8 = 9;
+use crate::peers::peer_table::PeerState;
 
 /// What a node can do now.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -65,18 +57,24 @@ impl LeaderCriterion {
 }
 
 impl Capabilities {
-    /// Returns the capabilities in a hello.
-    pub fn of(hello: &Hello) -> Self {
-        Self {
+    /// Returns the capabilities in a peer's last hello, even if that boot is no longer trusted.
+    pub(crate) fn of(peer: &PeerState) -> Option<Self> {
+        let hello = peer.hello.as_ref()?;
+        Some(Self {
             can_sign: hello.can_sign.clone(),
-            shares: Self::shares_in(hello),
-            device_keys: hello.more.get(&DEVICES_TAG).and_then(|bytes| codec::decode(bytes).ok()).unwrap_or_default(),
-            votes_only: hello.more.contains_key(&VOTES_ONLY_TAG),
+            shares: peer.extensions.shares.clone(),
+            device_keys: peer.extensions.device_keys.clone(),
+            votes_only: peer.extensions.votes_only,
             draining: hello.draining,
             disk: hello.disk,
             power: hello.power,
             reached_by: BTreeSet::new(),
-        }
+        })
+    }
+
+    /// Returns the capabilities of a peer's trusted boot.
+    pub(super) fn of_trusted(peer: &PeerState) -> Option<Self> {
+        peer.trusted_hello().and_then(|_| Self::of(peer))
     }
 
     /// Sets [`Self::device_keys`]. A failure counts only for an enabled key.
@@ -84,22 +82,6 @@ impl Capabilities {
         let keys = keyring.device_keys().into_iter();
         self.device_keys =
             keys.map(|(key, failure)| (key, failure.filter(|_| self.can_sign.contains_key(&key)))).collect();
-    }
-
-    /// Adds those to the field `more` of a hello that have no other field.
-    pub(super) fn add_to(&self, more: &mut BTreeMap<u8, Vec<u8>>) {
-        if !self.shares.is_empty() {
-            more.extend(codec::encode(&self.shares).map(|shares| (SHARES_TAG, shares)));
-        }
-        if !self.device_keys.is_empty() {
-            more.extend(codec::encode(&self.device_keys).map(|keys| (DEVICES_TAG, keys)));
-        }
-        more.extend(self.votes_only.then(|| (VOTES_ONLY_TAG, Vec::new())));
-    }
-
-    pub(crate) fn shares_in(hello: &Hello) -> Holdings {
-        let shares = hello.more.get(&SHARES_TAG);
-        shares.and_then(|bytes| codec::decode(bytes).ok()).unwrap_or_default()
     }
 
     /// Returns whether the node can sign with a key alone.

@@ -67,7 +67,7 @@ fn view(unreachable: &[u64]) -> View {
         hello.unreachable = unreachable.iter().copied().collect();
         let key = hello.fingerprint;
         let numbered = NumberedHello { sequence: 1, hello };
-        table.receive_hello(Peer { id, key }, [0; 16], &numbered, None);
+        table.receive_hello(Peer { id, key }, [0; 16], &numbered.decode(), None);
     }
     View {
         me: Some(1),

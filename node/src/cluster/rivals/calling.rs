@@ -21,9 +21,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::MEETING_TIME;
-use super::card::{Card, Claim, NODES_MAX};
 use crate::cluster::peer_server::not_handled;
 use crate::cluster::{Cluster, Inner, after};
+use crate::hello::card::{Card, Claim, NODES_MAX};
 use crate::peers::tls_transport;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
 use crate::request::SignerRequest;

@@ -8,10 +8,10 @@ use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash};
 
-use super::card::{Card, Claim};
 use super::rule::Side;
 use crate::cluster::Inner;
 use crate::cluster::peer_server::not_handled;
+use crate::hello::card::{Card, Claim};
 use crate::peers::transport::{CallError, RequestKind};
 
 #[derive(Debug, Deserialize, Serialize)]

@@ -6,20 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::codec;
 use raft_store::data_dir::DataDir;
-use raft_store::hello::Hello;
 use raft_store::state_machine::run_blocking;
 use rules::member::Member;
-use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
-use super::card::{Claim, LastSigned};
 use crate::cluster::{Cluster, Inner, some};
-
-/// The tag of the last signatures in a hello.
-const TAG: u8 = 7;
+use crate::hello::card::{Claim, LastSigned};
+use crate::hello::{Noted, SigningHistory};
 
 /// How often the file is written.
 const MINUTE: Duration = Duration::from_secs(60);
@@ -34,27 +29,12 @@ pub(super) struct Memory {
     called_minutes: BTreeMap<Member, u32>,
 }
 
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-struct Noted {
-    last: LastSigned,
-    /// Rises when the key or the members change. The first signature after that must not be lost: it is the proof
-    /// against each disk from before.
-    era: u64,
-}
-
-#[derive(Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(default)]
-struct File {
-    signed: Vec<Noted>,
-    called_minutes: Vec<(Member, u32)>,
-}
-
 impl Memory {
     pub(super) fn load(data_dir: &DataDir) -> Self {
         let file = data_dir.last_signed().map(|bytes| {
             serde_json::from_slice(&bytes).unwrap_or_else(|_damaged| {
                 tracing::warn!(file = "last-signed.json", "ignoring a damaged file");
-                File::default()
+                SigningHistory::default()
             })
         });
         let mut memory = Self::default();
@@ -62,7 +42,7 @@ impl Memory {
         memory
     }
 
-    fn merge(&mut self, other: File) {
+    fn merge(&mut self, other: SigningHistory) {
         for (node, minutes) in other.called_minutes {
             let known = self.called_minutes.entry(node).or_default();
             *known = minutes.max(*known);
@@ -106,15 +86,15 @@ impl Memory {
         }
     }
 
-    fn file(&self) -> File {
-        File {
+    fn file(&self) -> SigningHistory {
+        SigningHistory {
             signed: self.signed.values().map(|(_, noted)| noted.clone()).collect(),
             called_minutes: self.called_minutes.clone().into_iter().collect(),
         }
     }
 }
 
-impl File {
+impl SigningHistory {
     fn eras(&self) -> BTreeSet<(PublicKeyHash, u64)> {
         self.signed.iter().map(|it| (it.last.key, it.era)).collect()
     }
@@ -144,28 +124,25 @@ impl Inner {
     pub(in crate::cluster) fn store_last_signed(&self) -> bool {
         let file = self.rivals.memory.lock().file();
         let store = || run_blocking(|| self.data_dir.store_last_signed(&serde_json::to_vec(&file)?));
-        file == File::default()
+        file == SigningHistory::default()
             || store().inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures")).is_ok()
     }
 
-    /// Adds the part of the file whose turn it is to a hello. So a new member does not begin the 30 days again.
-    pub(super) fn add_last_signed(&self, more: &mut BTreeMap<u8, Vec<u8>>) {
+    /// Returns the records for the next hello. Sharing them keeps a new member from restarting the 30 days.
+    pub(super) fn history_batch(&self) -> SigningHistory {
         let turn = usize::try_from((self.clock)().as_secs()).unwrap_or_default();
         let memory = self.rivals.memory.lock();
-        let part = File {
+        SigningHistory {
             signed: some(memory.signed.values(), turn).map(|(_, noted)| noted.clone()).collect(),
             called_minutes: some(memory.called_minutes.iter(), turn)
                 .map(|(node, minutes)| (node.clone(), *minutes))
                 .collect(),
-        };
-        more.extend(codec::encode(&part).map(|bytes| (TAG, bytes)));
+        }
     }
 
-    /// Takes that part from the hello of a trusted peer.
-    pub(in crate::cluster) fn take_last_signed(&self, hello: &Hello) {
-        if let Some(part) = hello.more.get(&TAG).and_then(|bytes| codec::decode(bytes).ok()) {
-            self.rivals.memory.lock().merge(part);
-        }
+    /// Merges the batch from the hello of a trusted peer.
+    pub(in crate::cluster) fn merge_history(&self, batch: SigningHistory) {
+        self.rivals.memory.lock().merge(batch);
     }
 }
 

@@ -7,7 +7,6 @@
 //! decides with its own state before its next grant.
 
 mod calling;
-mod card;
 mod earlier;
 mod memory;
 mod removal;
@@ -21,14 +20,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_store::codec;
 use rules::command::Refusal;
 use rules::lost_cluster::Orders;
 use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use rules::state::State;
-use serde::{Deserialize, Serialize};
 use status::{Rival, Verdict};
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Level, PublicKeyHash};
@@ -37,22 +34,20 @@ use tokio::time::{Instant, sleep};
 
 pub use self::calling::card_at;
 pub(super) use self::calling::run;
-use self::card::CLAIMS_MAX;
-pub use self::card::{Card, Claim, LastSigned};
 use self::memory::Memory;
 pub(super) use self::memory::keep;
 use self::rule::Side;
 pub(crate) use self::rule::proven;
 use super::{Cluster, Inner, after, responds};
 use crate::config::{DISTANCE_MAX, stretch};
+use crate::hello::card::{CLAIMS_MAX, Card, Claim, LastSigned};
+use crate::hello::{Extensions, Met};
+use crate::peers::peer_table::PeerState;
 use crate::request::reply::{Failed, Refused};
 
 /// The time in which a node gets a card from each node that calls it. A call needs three round trips, and nobody has
 /// measured the distance between two clusters.
 pub(super) const MEETING_TIME: Duration = stretch(Duration::from_secs(2), 3, DISTANCE_MAX);
-
-/// The tag of the cards in a hello.
-const TAG: u8 = 6;
 
 /// The maximum number of cards that a node keeps. Those that weigh least go first.
 const KEPT_MAX: usize = 16;
@@ -81,13 +76,6 @@ pub(super) struct Rivals {
 
 /// The levels that this leader has left to another cluster, and since when.
 type LeftOut = (BTreeSet<Level>, Instant);
-
-/// A card with verified signatures.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-struct Met {
-    sender: Fingerprint,
-    card: Card,
-}
 
 #[derive(Debug)]
 struct Kept {
@@ -195,10 +183,11 @@ impl Inner {
         let mut cards: Vec<Arc<Met>> = {
             let view = self.view.borrow();
             let peers = view.peers.values().filter(|it| responds(it, &self.times));
-            let passed = peers
-                .filter_map(|peer| peer.trusted_hello()?.more.get(&TAG))
-                .flat_map(|bytes| codec::decode::<Vec<Met>>(bytes).unwrap_or_default());
-            passed.filter(|met| met.card.is_valid()).map(Arc::new).collect()
+            peers
+                .filter_map(PeerState::trusted_extensions)
+                .flat_map(|extensions| &extensions.announcements)
+                .cloned()
+                .collect()
         };
         if cards.is_empty() && self.rivals.cards.lock().is_empty() {
             return T::default();
@@ -210,9 +199,9 @@ impl Inner {
     }
 
     /// Adds the last signatures to a hello, and the claims that weigh most.
-    pub(super) fn add_rivals(&self, more: &mut BTreeMap<u8, Vec<u8>>) {
-        self.add_last_signed(more);
-        let passed: Vec<Met> = self.with_side(|side| {
+    pub(super) fn add_rivals(&self, extensions: &mut Extensions) {
+        extensions.signing_history = Some(self.history_batch());
+        extensions.announcements = self.with_side(|side| {
             let (mut cards, mut room) = (self.own_cards(side), 0..CLAIMS_MAX);
             cards.sort_by_cached_key(|met| Reverse(met.weight(side)));
             let passed = cards.iter().filter_map(|met| {
@@ -221,13 +210,10 @@ impl Inner {
                     let verdict = side.weigh(met.sender, &met.card, claim);
                     verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some()) && room.next().is_some()
                 });
-                (!passed.card.claims.is_empty()).then_some(passed)
+                (!passed.card.claims.is_empty()).then(|| Arc::new(passed))
             });
             passed.collect()
         });
-        if !passed.is_empty() {
-            more.extend(codec::encode(&passed).map(|bytes| (TAG, bytes)));
-        }
     }
 
     /// Returns the rival that weighs most for a key on a chain.

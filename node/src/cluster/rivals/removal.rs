@@ -12,9 +12,9 @@ use rules::names::Address;
 use rules::state::NodeStatus;
 use status::{RemovalReport, Verdict};
 
-use super::card::Card;
 use super::rule::Side;
 use crate::cluster::{Cluster, Inner};
+use crate::hello::card::Card;
 
 impl Inner {
     /// Returns the current address of a known peer that has announced a membership without this node. A hello sent there

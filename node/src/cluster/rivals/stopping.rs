@@ -14,10 +14,10 @@ use rules::mutant::{self, Mutant};
 use tokio::time::{sleep, timeout};
 
 use super::MEETING_TIME;
-use super::card::{Card, Claim};
 use crate::cluster::member::RaftNode;
 use crate::cluster::{Cluster, Inner};
 use crate::exit::{Exit, ExitError};
+use crate::hello::card::{Card, Claim};
 
 impl Cluster {
     /// Returns whether this node can never sign again, although its process still runs.

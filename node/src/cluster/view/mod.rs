@@ -138,7 +138,7 @@ impl View {
     pub(crate) fn responding(&self, own: &Capabilities, times: &Times) -> BTreeMap<u64, Capabilities> {
         let node = |id| match self.me == Some(id) {
             true => Some((id, own.clone())),
-            false => Some((id, Capabilities::of(self.peers.get(&id)?.trusted_hello()?))),
+            false => Some((id, Capabilities::of_trusted(self.peers.get(&id)?)?)),
         };
         self.responding_voters(times).filter_map(node).collect()
     }
@@ -185,7 +185,7 @@ impl View {
             peer.age().is_some_and(|age| age < limit)
         });
         let capabilities = alive.filter_map(|(id, peer)| {
-            let mut capabilities = Capabilities::of(peer.hello.as_ref()?);
+            let mut capabilities = Capabilities::of(peer)?;
             capabilities.reached_by = self.reached_by(*id);
             Some((*id, capabilities))
         });

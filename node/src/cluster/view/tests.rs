@@ -6,8 +6,9 @@ use raft_store::hello::Boot;
 use tezos::PublicKeyHash;
 
 use super::*;
+use crate::hello::Tag;
 use crate::peers::candidate_filter::tests::{hello, id};
-use crate::peers::peer_table::{NumberedHello, PeerTable, TRUSTED_TAG};
+use crate::peers::peer_table::{NumberedHello, PeerTable};
 use crate::peers::transport::Peer;
 use crate::peers::trust::PeerTrust;
 
@@ -28,7 +29,7 @@ fn peer_with(unreachable: &[u64], more: BTreeMap<u8, Vec<u8>>) -> PeerState {
     let table = PeerTable::new(PeerRecords::default(), Duration::ZERO);
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
-    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
+    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None);
     table.record_exchange(2, "0:1".parse().unwrap(), PeerTrust::Trusted, Duration::ZERO);
     table.all().remove(&2).unwrap()
 }
@@ -39,7 +40,7 @@ fn a_restarted_node_counts_only_when_the_third_one_trusts_it_too() {
     let before = Boot { counter: 0, ..now };
     for (trusted, may_fail, after_stop) in [(before, 0, 0), (now, 1, 2)] {
         let boots = codec::encode(&BTreeMap::from([(2_u64, trusted)])).unwrap();
-        let third = peer_with(&[], [(TRUSTED_TAG, boots)].into());
+        let third = peer_with(&[], [(Tag::TrustedBoots.into(), boots)].into());
         let view = View {
             me: Some(1),
             leader: Some(3),

@@ -30,9 +30,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use self::peer_state::PeerState;
-pub(crate) use self::peer_state::TRUSTED_TAG;
 use super::transport::Peer;
 use super::trust::{PeerTrust, ReportedTrust};
+use crate::hello::{DecodeErrors, Extensions};
 
 /// A hello with its number. Two exchanges may overtake each other, and an older hello must not look
 /// like lost data.
@@ -42,6 +42,23 @@ pub struct NumberedHello {
     pub sequence: u64,
     /// The hello.
     pub hello: Hello,
+}
+
+impl NumberedHello {
+    /// Decodes the extensions of a hello that has just arrived.
+    pub(crate) fn decode(self) -> ReceivedHello {
+        let (extensions, errors) = Extensions::decode(&self.hello.more);
+        ReceivedHello { sequence: self.sequence, hello: self.hello, extensions: Arc::new(extensions), errors }
+    }
+}
+
+/// A peer's hello with its decoded extensions.
+#[derive(Debug)]
+pub(crate) struct ReceivedHello {
+    sequence: u64,
+    pub(crate) hello: Hello,
+    pub(crate) extensions: Arc<Extensions>,
+    errors: DecodeErrors,
 }
 
 /// The leadership that this node holds.
@@ -73,18 +90,18 @@ impl PeerTable {
     }
 
     /// Decides whether to trust the boot that sent this hello on a connection of `peer`.
-    pub fn receive_hello(
+    pub(crate) fn receive_hello(
         &self,
         peer: Peer,
         cluster: [u8; 16],
-        numbered: &NumberedHello,
+        received: &ReceivedHello,
         leadership: Option<Leadership>,
     ) -> PeerTrust {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer.id).or_default();
-        let hello = &numbered.hello;
+        let hello = &received.hello;
         // Exchanges run in both directions, so an older hello may come after a newer one.
-        if state.trusted == Some(hello.boot) && numbered.sequence <= state.sequence {
+        if state.trusted == Some(hello.boot) && received.sequence <= state.sequence {
             return PeerTrust::Trusted;
         }
         let trust = self.check(state, peer, cluster, hello, leadership);
@@ -92,11 +109,17 @@ impl PeerTable {
         let is_new = before != state.logged;
         let is_silent = state.silence.logged;
         match trust.reason() {
-            None => state.trust(numbered),
+            None => state.trust(received),
             Some(reason) => state.distrust(hello.boot, reason),
         }
+        let new_errors = state.record_decode_errors(received);
         drop(peers);
-        let (peer, boot) = (peer.id, hello.boot.counter);
+
+        let peer = peer.id;
+        let boot = hello.boot.counter;
+        for (tag, error) in new_errors {
+            tracing::warn!(peer, boot, ?tag, "ignoring a malformed part of the peer's status message: {error}");
+        }
         match trust.reason() {
             Some(reason) if is_new => tracing::error!(peer, boot, "peer not trusted: {reason}"),
             // If it was silent, its answer to the next hello is logged instead.

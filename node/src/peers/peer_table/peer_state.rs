@@ -1,10 +1,10 @@
 //! What a node knows of one peer.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::mem::Discriminant;
+use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::codec;
 use raft_store::hello::{Boot, Hello};
 use raft_store::types::{LogId, Vote};
 use rules::mutant::{self, Mutant};
@@ -12,12 +12,10 @@ use rules::names::Address;
 use tokio::time::Instant;
 
 use super::silence::Silence;
-use super::{Leadership, NumberedHello, end_of_log};
+use super::{Leadership, ReceivedHello, end_of_log};
 use crate::config::DISTANCE_MAX;
+use crate::hello::{DecodeErrors, Extensions, Tag};
 use crate::peers::trust::{PeerTrust, ReportedTrust};
-
-/// The tag in a hello for the boots that its sender trusts, by node.
-pub(crate) const TRUSTED_TAG: u8 = 2;
 
 /// How long after the end of a process its last hello may still arrive.
 const LAST_HELLO: Duration = Duration::from_millis(100);
@@ -30,6 +28,8 @@ const EXCHANGES: usize = 5;
 pub struct PeerState {
     /// The last hello of a trusted boot.
     pub hello: Option<Hello>,
+    /// The extensions of that hello.
+    pub(crate) extensions: Arc<Extensions>,
     /// When that hello came.
     pub hello_at: Option<Instant>,
     /// Why the peer, or a second process with its key, is not trusted.
@@ -57,6 +57,8 @@ pub struct PeerState {
     pub(super) restored: Option<(Boot, String)>,
     pub(super) logged: Option<(Boot, Discriminant<PeerTrust>)>,
     pub(super) silence: Silence,
+    /// The malformed extensions of the trusted boot that have already been logged.
+    malformed: BTreeSet<Tag>,
 }
 
 impl PeerState {
@@ -114,6 +116,22 @@ impl PeerState {
         (self.trusted == Some(hello.boot)).then_some(hello)
     }
 
+    /// Returns the extensions of [`Self::trusted_hello`].
+    pub(crate) fn trusted_extensions(&self) -> Option<&Extensions> {
+        self.trusted_hello().map(|_| &*self.extensions)
+    }
+
+    /// Returns the errors to log. Hellos repeat constantly, so each tag is reported only once per trusted boot.
+    pub(super) fn record_decode_errors(&mut self, received: &ReceivedHello) -> DecodeErrors {
+        if self.trusted != Some(received.hello.boot) {
+            return DecodeErrors::new();
+        }
+
+        let mut errors = received.errors.clone();
+        errors.retain(|tag, _| self.malformed.insert(*tag));
+        errors
+    }
+
     /// Returns whether the process of the trusted boot was seen to end.
     pub(crate) const fn has_ended(&self) -> bool {
         self.ended_at.is_some()
@@ -132,9 +150,8 @@ impl PeerState {
     /// Returns whether the peer trusts this boot of a third node. Versions up to 0.4.0 do not say that, and
     /// count as if they did.
     pub(crate) fn trusts(&self, node: u64, boot: Boot) -> bool {
-        self.trusted_hello().is_some_and(|hello| {
-            let said = hello.more.get(&TRUSTED_TAG);
-            let boots = said.and_then(|said| codec::decode::<BTreeMap<u64, Boot>>(said).ok());
+        self.trusted_extensions().is_some_and(|extensions| {
+            let boots = extensions.trusted_boots.as_ref();
             boots.is_none_or(|boots| boots.get(&node) == Some(&boot))
         })
     }
@@ -179,17 +196,21 @@ impl PeerState {
         })
     }
 
-    pub(super) fn trust(&mut self, numbered: &NumberedHello) {
-        let boot = numbered.hello.boot;
+    pub(super) fn trust(&mut self, received: &ReceivedHello) {
+        let boot = received.hello.boot;
         let before = self.hello.as_ref().map(|hello| &hello.address);
-        if before != Some(&numbered.hello.address) {
+        if before != Some(&received.hello.address) {
             self.address = None; // it has moved
         }
         // If the same boot still sends hellos, a firewall made it look ended.
         let is_same = self.trusted.replace(boot) == Some(boot);
         self.ended_at = self.ended_at.filter(|at| is_same && at.elapsed() < LAST_HELLO);
-        self.sequence = numbered.sequence;
-        self.hello = Some(numbered.hello.clone());
+        if !is_same {
+            self.malformed.clear();
+        }
+        self.extensions = Arc::clone(&received.extensions);
+        self.sequence = received.sequence;
+        self.hello = Some(received.hello.clone());
         self.hello_at = Some(Instant::now());
         // While a second process has the same key, operators keep seeing why it is not trusted.
         let settled = |untrusted: Boot| untrusted == boot || untrusted.counter < boot.counter;

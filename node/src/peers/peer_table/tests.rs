@@ -1,6 +1,7 @@
 //! Which hellos a node trusts, and where it looks for a peer.
 
 use super::*;
+use crate::hello::Tag;
 use crate::peers::candidate_filter::tests::{hello, id};
 
 #[test]
@@ -10,7 +11,7 @@ fn a_peer_that_moved_is_found_through_another_peer() {
     hello.peer_addresses = [(3, "new:7101".parse().unwrap())].into();
     let key = hello.fingerprint;
     let numbered = NumberedHello { sequence: 1, hello };
-    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None);
+    table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None);
     let member = Member { address: "old:7101".parse().unwrap(), ..Member::default() };
     let possible = table.possible_addresses(3, &member);
     assert_eq!(possible, ["old:7101", "new:7101"].map(|it| it.parse().unwrap()));
@@ -26,7 +27,7 @@ fn a_hello_from_before_a_restart_is_no_sign_of_lost_data_r11() {
         let hello = hello(2, committed, committed);
         let key = hello.fingerprint;
         let numbered = NumberedHello { sequence, hello };
-        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, None)
+        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), None)
     };
     let (early, late) = ((1, id(1, 5)), (2, id(1, 6)));
     let before = PeerTable::new(records.clone(), Duration::ZERO);
@@ -47,10 +48,25 @@ fn late_hellos_of_two_boots_are_no_sign_of_lost_data_r11() {
         hello.boot.counter = counter;
         let (key, leadership) = (hello.fingerprint, Some(Leadership { vote, committed }));
         let numbered = NumberedHello { sequence, hello };
-        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered, leadership)
+        table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), leadership)
     };
     assert_eq!(receive(2, 1), PeerTrust::Trusted);
     table.acknowledged(2, vote, committed.unwrap());
     assert_ne!(receive(1, 7), PeerTrust::Trusted);
     assert_eq!(receive(2, 2), PeerTrust::Trusted);
+}
+
+#[test]
+fn a_malformed_extension_is_reported_once_per_boot() {
+    let mut state = PeerState::default();
+    let reported = [1, 1, 2, 2].map(|boot| {
+        let mut hello = hello(2, None, None);
+        hello.boot.counter = boot;
+        hello.more.insert(Tag::Shares.into(), vec![0]);
+        let received = NumberedHello { sequence: 1, hello }.decode();
+
+        state.trust(&received);
+        state.record_decode_errors(&received).len()
+    });
+    assert_eq!(reported, [1, 0, 1, 0]);
 }

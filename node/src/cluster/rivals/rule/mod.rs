@@ -26,7 +26,7 @@ use status::Verdict;
 use tezos::message::ConsensusMessage;
 use tezos::{ChainId, Kind, Level, LevelRound, PublicKeyHash, Round};
 
-use super::card::{Card, Claim, LastSigned, chains};
+use crate::hello::card::{Card, Claim, LastSigned, chains};
 
 /// After this number of forged signatures on a card, the others are not verified.
 const FORGED_MAX: usize = 4;

@@ -11,10 +11,10 @@ use tezos::message::{ConsensusMessage, SignableMessage};
 use tezos::{ChainId, Kind, Level, PublicKeyHash, Signature};
 
 /// The maximum number of members, and of stop orders, on a card.
-pub(super) const NODES_MAX: usize = 32;
+pub(crate) const NODES_MAX: usize = 32;
 
 /// The maximum number of claims on a card.
-pub(super) const CLAIMS_MAX: usize = 2048;
+pub(crate) const CLAIMS_MAX: usize = 2048;
 
 /// The maximum length of an attestation.
 const LENGTH_MAX: usize = 300;
@@ -71,7 +71,7 @@ pub struct LastSigned {
 
 impl Card {
     /// Returns whether a card from outside is within the limits, and has only real addresses.
-    pub(super) fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let members = self.members.values().map(|member| &member.address);
         let mut addresses = members.chain([&self.address]);
         let counts = [self.members.len(), self.majority.len(), self.stopped.len(), self.orders.len()];
@@ -81,7 +81,7 @@ impl Card {
     }
 
     /// Returns the claim that counts for a key on a chain.
-    pub(super) fn claim(&self, key: PublicKeyHash, chain: Option<ChainId>) -> Option<&Claim> {
+    pub(crate) fn claim(&self, key: PublicKeyHash, chain: Option<ChainId>) -> Option<&Claim> {
         let on = |chain| {
             let mut claims = self.claims.iter();
             claims.find(|claim| (claim.key, claim.chain) == (key, chain))
@@ -90,7 +90,7 @@ impl Card {
     }
 
     /// Adds what a stopped member has reported to the card of a stopped node.
-    pub(super) fn add_stopped(&mut self, other: &Self) {
+    pub(crate) fn add_stopped(&mut self, other: &Self) {
         let members = self.members.values().map(|member| member.fingerprint);
         let stopped = members.filter(|member| other.stopped.contains(member));
         self.stopped.extend(stopped);
@@ -107,7 +107,7 @@ impl Card {
 
 impl Claim {
     /// Returns the claims of a cluster with this state, without signatures.
-    pub(super) fn all(state: &State) -> Vec<Self> {
+    pub(crate) fn all(state: &State) -> Vec<Self> {
         let claims = state.keys.iter().flat_map(|(hash, key)| {
             let chains = chains(key).into_iter();
             chains.filter_map(move |chain| Self::of(*hash, key, chain))
@@ -116,7 +116,7 @@ impl Claim {
     }
 
     /// Returns the claim for a chain, if the key may sign there.
-    pub(super) fn of(hash: PublicKeyHash, key: &EnrolledKey, chain: Option<ChainId>) -> Option<Self> {
+    pub(crate) fn of(hash: PublicKeyHash, key: &EnrolledKey, chain: Option<ChainId>) -> Option<Self> {
         let first = match (&key.policy.chains, chain) {
             (Chains::Any { first_level }, None) => *first_level,
             (chains, chain) => chains.first_level(chain?)?,
@@ -137,7 +137,7 @@ impl Claim {
 }
 
 /// Returns the chains for which a key has claims.
-pub(super) fn chains(key: &EnrolledKey) -> BTreeSet<Option<ChainId>> {
+pub(crate) fn chains(key: &EnrolledKey) -> BTreeSet<Option<ChainId>> {
     match &key.policy.chains {
         Chains::Listed(listed) => listed.keys().copied().map(Some).collect(),
         Chains::Any { .. } => {

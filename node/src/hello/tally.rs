@@ -10,9 +10,9 @@ use tezos::{ChainId, Level, PublicKeyHash};
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Tally {
     /// Rises with each change. Of two copies, the higher one counts.
-    pub(super) version: u64,
+    pub(crate) version: u64,
     pub(crate) chain: ChainId,
-    pub(super) day: Day,
+    pub(crate) day: Day,
     /// Whether earlier counts of this day were lost, because all nodes were off.
     pub(crate) is_partial: bool,
     pub(crate) attestations: Count,
@@ -54,7 +54,7 @@ pub(crate) struct Missing {
 /// The time that the counts are for. The chain counts by cycles, which take a day on Mainnet.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Day {
+pub(crate) enum Day {
     Cycle(u32),
     /// Days since 1970, while no octez-node has answered.
     Date(u64),
@@ -65,7 +65,7 @@ pub(super) enum Day {
 pub(crate) struct Count {
     pub(crate) count: u32,
     /// The first level that is not counted yet.
-    pub(super) next: u32,
+    pub(crate) next: u32,
 }
 
 /// The attestations that the chain counts as missed in this cycle.
@@ -83,17 +83,17 @@ const LAG_MAX_S: u64 = 120;
 
 impl Count {
     /// Starts to count at this level.
-    pub(super) const fn from(next: u32) -> Self {
+    pub(crate) const fn from(next: u32) -> Self {
         Self { count: 0, next }
     }
 
     /// Counts those of these rising levels that are new.
-    pub(super) fn add(&mut self, levels: &[Level]) {
+    pub(crate) fn add(&mut self, levels: &[Level]) {
         levels.iter().for_each(|level| self.pass(*level, true));
     }
 
     /// Moves past a level, unless that is done, and counts it or not.
-    pub(super) fn pass(&mut self, level: Level, counts: bool) {
+    pub(crate) fn pass(&mut self, level: Level, counts: bool) {
         if level.get() >= self.next {
             self.count = self.count.saturating_add(counts.into());
             self.next = level.get().saturating_add(1);
@@ -102,7 +102,7 @@ impl Count {
 }
 
 impl Tally {
-    pub(super) fn new(chain: ChainId, now_s: u64, is_partial: bool) -> Self {
+    pub(crate) fn new(chain: ChainId, now_s: u64, is_partial: bool) -> Self {
         Self {
             version: 0,
             chain,
@@ -124,7 +124,7 @@ impl Tally {
     }
 
     /// Starts again at midnight UTC. If the cycle is known, that needs a day without an answer from the chain.
-    pub(super) fn set_time(&mut self, now_s: u64) {
+    pub(crate) fn set_time(&mut self, now_s: u64) {
         let today = now_s / DAY_S;
         let is_over = match self.day {
             Day::Date(day) => day < today,
@@ -138,7 +138,7 @@ impl Tally {
     }
 
     /// Takes the head of the chain. Returns false if the octez-node lags behind the one of the last leader.
-    pub(super) fn set_head(&mut self, head: Level, now_s: u64) -> bool {
+    pub(crate) fn set_head(&mut self, head: Level, now_s: u64) -> bool {
         let is_recent = now_s.saturating_sub(self.head_at_s) < LAG_MAX_S;
         let lags = is_recent && Some(head) < self.head;
         if !lags {
@@ -148,7 +148,7 @@ impl Tally {
     }
 
     /// Starts again if this is another cycle. `first` is its first level.
-    pub(super) fn set_cycle(&mut self, cycle: u32, first: u32) {
+    pub(crate) fn set_cycle(&mut self, cycle: u32, first: u32) {
         match self.day {
             Day::Cycle(before) if before == cycle => return,
             Day::Cycle(_) => self.is_partial = false,
@@ -163,7 +163,7 @@ impl Tally {
     }
 
     /// Takes the number of missed attestations from the chain. Returns how many of them are new.
-    pub(super) fn set_missed(&mut self, levels: u32, at_s: u64) -> u32 {
+    pub(crate) fn set_missed(&mut self, levels: u32, at_s: u64) -> u32 {
         let Some(before) = self.missed.replace(Missed { levels, at_s }) else {
             return 0;
         };
@@ -174,7 +174,7 @@ impl Tally {
     }
 
     /// Takes the misses of one more minute.
-    pub(super) fn add_missing(&mut self, new: u32) {
+    pub(crate) fn add_missing(&mut self, new: u32) {
         let (before, attested) = (self.missing, self.attestations.count);
         let signed = attested.abs_diff(before.attested);
         self.missing = match new {

@@ -1,0 +1,163 @@
+//! The extensions of a peer status message (`Hello`): their tags, payloads and encodings.
+//!
+//! The fields of `Hello` are fixed, so everything newer travels in `Hello::more`, where a node ignores the tags that it
+//! doesn't know. To add an extension, give it a [`Tag`] and a field in [`Extensions`], handle it in `encode` and
+//! `decode`, and add its bytes to the golden test.
+//!
+//! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional fields, but binary
+//! payloads can't change at all.
+
+pub(crate) mod card;
+mod payloads;
+pub(crate) mod tally;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use raft_store::codec;
+use raft_store::hello::{Boot, Hello};
+use status::Note;
+use tezos::PublicKeyHash;
+use tezos::printed::line;
+
+pub(crate) use self::payloads::{Met, Noted, Records, SigningHistory, WitnessReport};
+use crate::input::foreign;
+use crate::keys::device::Attempt;
+use crate::keys::share::Holdings;
+
+/// Identifies an extension on the wire.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[repr(u8)]
+pub(crate) enum Tag {
+    Note = 0,
+    Witness = 1,
+    TrustedBoots = 2,
+    Shares = 3,
+    Padding = 4,
+    Stuck = 5,
+    Announcements = 6,
+    SigningHistory = 7,
+    DeviceKeys = 8,
+    VotesOnly = 9,
+}
+
+impl From<Tag> for u8 {
+    #[expect(clippy::as_conversions, reason = "the enum is repr(u8)")]
+    fn from(tag: Tag) -> Self {
+        tag as Self
+    }
+}
+
+/// The decoded extensions of one hello. Fields that have their default value aren't sent.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Extensions {
+    /// Diagnostics that only the sender knows.
+    pub(crate) note: Option<Note>,
+    pub(crate) witness: Option<WitnessReport>,
+    /// The boots that the sender trusts, by node. Versions up to 0.4.0 don't report them.
+    pub(crate) trusted_boots: Option<BTreeMap<u64, Boot>>,
+    pub(crate) shares: Holdings,
+    /// Whether the sender's disk or audit file hangs.
+    pub(crate) stuck: bool,
+    /// Announcements of competing clusters, relayed so that the leader sees them.
+    pub(crate) announcements: Vec<Arc<Met>>,
+    pub(crate) signing_history: Option<SigningHistory>,
+    /// The keys in the sender's devices, each with the consensus message that it failed to sign, if any.
+    pub(crate) device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
+    /// Whether the sender has no keystore.
+    pub(crate) votes_only: bool,
+}
+
+/// The reason why each malformed extension couldn't be decoded.
+pub(crate) type DecodeErrors = BTreeMap<Tag, String>;
+
+impl Extensions {
+    /// Returns the value for `Hello::more`. An extension that can't be encoded is left out, so the hello is still sent.
+    pub(crate) fn encode(&self) -> BTreeMap<u8, Vec<u8>> {
+        let mut encoded = BTreeMap::new();
+        let mut put = |tag: Tag, bytes: Option<Vec<u8>>| encoded.extend(bytes.map(|bytes| (tag.into(), bytes)));
+
+        if let Some(note) = &self.note {
+            put(Tag::Note, serde_json::to_vec(note).ok());
+        }
+        if let Some(report) = &self.witness {
+            put(Tag::Witness, serde_json::to_vec(report).ok());
+        }
+        if let Some(boots) = &self.trusted_boots {
+            put(Tag::TrustedBoots, codec::encode(boots).ok());
+        }
+        if !self.shares.is_empty() {
+            put(Tag::Shares, codec::encode(&self.shares).ok());
+        }
+        if self.stuck {
+            put(Tag::Stuck, Some(Vec::new()));
+        }
+        if !self.announcements.is_empty() {
+            let announcements: Vec<&Met> = self.announcements.iter().map(Arc::as_ref).collect();
+            put(Tag::Announcements, codec::encode(&announcements).ok());
+        }
+        if let Some(history) = &self.signing_history {
+            put(Tag::SigningHistory, codec::encode(history).ok());
+        }
+        if !self.device_keys.is_empty() {
+            put(Tag::DeviceKeys, codec::encode(&self.device_keys).ok());
+        }
+        if self.votes_only {
+            put(Tag::VotesOnly, Some(Vec::new()));
+        }
+
+        encoded
+    }
+
+    /// Decodes `Hello::more`. A malformed extension counts as absent and doesn't affect the others.
+    pub(crate) fn decode(encoded: &BTreeMap<u8, Vec<u8>>) -> (Self, DecodeErrors) {
+        let mut reader = Reader { encoded, errors: DecodeErrors::new() };
+        let extensions = Self {
+            note: reader.read(Tag::Note, foreign),
+            witness: reader.read(Tag::Witness, foreign),
+            trusted_boots: reader.read(Tag::TrustedBoots, codec::decode),
+            shares: reader.read(Tag::Shares, codec::decode).unwrap_or_default(),
+            stuck: reader.contains(Tag::Stuck),
+            announcements: reader.read(Tag::Announcements, decode_announcements).unwrap_or_default(),
+            signing_history: reader.read(Tag::SigningHistory, codec::decode),
+            device_keys: reader.read(Tag::DeviceKeys, codec::decode).unwrap_or_default(),
+            votes_only: reader.contains(Tag::VotesOnly),
+        };
+        (extensions, reader.errors)
+    }
+}
+
+/// Adds `length` bytes that the receiver ignores.
+pub(crate) fn pad(hello: &mut Hello, length: usize) {
+    hello.more.insert(Tag::Padding.into(), vec![0; length]);
+}
+
+fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<Met>>, codec::CodecError> {
+    let announcements: Vec<Met> = codec::decode(bytes)?;
+    Ok(announcements.into_iter().filter(|announcement| announcement.card.is_valid()).map(Arc::new).collect())
+}
+
+struct Reader<'a> {
+    encoded: &'a BTreeMap<u8, Vec<u8>>,
+    errors: DecodeErrors,
+}
+
+impl Reader<'_> {
+    fn contains(&self, tag: Tag) -> bool {
+        self.encoded.contains_key(&tag.into())
+    }
+
+    fn read<T, E: Display>(&mut self, tag: Tag, decode: fn(&[u8]) -> Result<T, E>) -> Option<T> {
+        match decode(self.encoded.get(&tag.into())?) {
+            Ok(value) => Some(value),
+            Err(error) => {
+                // The error can quote the peer's text.
+                self.errors.insert(tag, line(&error.to_string()));
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The payloads that the chain monitor and the detection of competing clusters send in hellos.
+
+use std::collections::BTreeMap;
+
+use rules::member::{Fingerprint, Member};
+use rules::state::EnrolledKey;
+use serde::{Deserialize, Serialize};
+use status::Finding;
+use tezos::PublicKeyHash;
+
+use super::card::{Card, LastSigned};
+use super::tally::Tally;
+
+/// The state of a node's chain monitor.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct WitnessReport {
+    pub(crate) records: Records,
+    /// Why the node would not notice another signer.
+    pub(crate) blind: Option<String>,
+    /// Only versions up to 0.6.0 read this.
+    pub(crate) has_heartbeat: bool,
+}
+
+/// What the chain monitor has found and counted for each key.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Records {
+    pub(crate) findings: BTreeMap<PublicKeyHash, Finding>,
+    pub(crate) tallies: BTreeMap<PublicKeyHash, Tally>,
+}
+
+impl Records {
+    /// Returns the number of pending denunciations for the baker of a key.
+    pub(crate) fn denunciations(&self, hash: PublicKeyHash) -> u32 {
+        let tally = self.tallies.get(&hash);
+        tally.map_or(0, |tally| tally.denunciations)
+    }
+
+    /// Returns the finding that has disabled a key. The next command about the key ends it.
+    pub(crate) fn finding(&self, hash: PublicKeyHash, key: &EnrolledKey) -> Option<&Finding> {
+        let finding = self.findings.get(&hash);
+        finding.filter(|finding| !key.enabled && finding.generation == key.generation)
+    }
+}
+
+/// A cluster announcement whose signatures have been verified.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Met {
+    pub(crate) sender: Fingerprint,
+    pub(crate) card: Card,
+}
+
+/// The contents of `last-signed.json`. Each hello carries a batch of its records.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub(crate) struct SigningHistory {
+    pub(crate) signed: Vec<Noted>,
+    /// For how long announcements have been sent to each retired node.
+    pub(crate) called_minutes: Vec<(Member, u32)>,
+}
+
+/// The last signature of a key on one chain.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Noted {
+    pub(crate) last: LastSigned,
+    /// Increases when the key or the members change. The first signature after that must not be lost, because it proves
+    /// that every earlier disk is outdated.
+    pub(crate) era: u64,
+}

@@ -1,0 +1,140 @@
+//! Pins the wire format of every extension, because nodes of different versions run together during an upgrade.
+
+use rules::member::{Fingerprint, Member};
+use tezos::{Curve, Digest, Level, Signature};
+
+use super::card::{Card, Claim, LastSigned};
+use super::*;
+use crate::keys::device::Answer;
+use crate::keys::share::{Holding, ShareReport};
+use crate::peers::candidate_filter::tests::hello;
+
+fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
+    let note = concat!(
+        r#"{"name":"paris","checks":{},"settings":{},"is_scraped":false,"ports":null,"#,
+        r#""drill":{"passed_at_s":null,"failed":false},"faults":[],"unsigned":[],"#,
+        r#""speed":{"signed":0,"total_us":0,"slowest_us":0},"fsync_us":null,"trips_ms":{"2":40},"far":[],"#,
+        r#""shared":{},"whole_keys":[],"retired":[],"extra_bakers":[]}"#,
+    );
+    let witness = r#"{"records":{"findings":{},"tallies":{}},"blind":"offline","has_heartbeat":true}"#;
+    let binary = [
+        (2, "017319f3d301020304040404040404040404040404040404"),
+        (
+            3,
+            "01bd04949901150000000000000000000000000000000000000000000120050505050505050505050505050505050505\
+             050505050505050505050505050502030102030300",
+        ),
+        (5, ""),
+        (
+            6,
+            "01d494117201060606060606060606060606060606060606060606060606060606060606060601070707070707070707\
+             07070707070707076e313a373130310101076e313a373130310606060606060606060606060606060606060606060606\
+             060606060606060606010606060606060606060606060606060606060606060606060606060606060606000001150000\
+             0000000000000000000000000000000000000000010a010b0000",
+        ),
+        (
+            7,
+            "016c0b788d01150000000000000000000000000000000000000000000201026103080808080808080808080808080808\
+             080808080808080808080808080808080808080808080808080808080808080808080808080808080808080808080808\
+             0808080808080808080808080808080808080808080808080808080808080808080401076e313a373130310606060606\
+             0606060606060606060606060606060606060606060606060606061e",
+        ),
+        (
+            8,
+            "01265dee6501150000000000000000000000000000000000000000000109200505050505050505050505050505050505\
+             05050505050505050505050505050501",
+        ),
+        (9, ""),
+    ];
+
+    let mut encoded = BTreeMap::from([(0, note.into()), (1, witness.into())]);
+    encoded.extend(binary.map(|(tag, digits)| (tag, hex::decode(digits).unwrap())));
+    encoded
+}
+
+fn golden_values() -> Extensions {
+    let key = PublicKeyHash::from_bytes(&[0; 21]).unwrap();
+    let digest = Digest([5; 32]);
+    let share = ShareReport { id: digest, threshold: 2, holders: [1, 2, 3].into(), holder: 3 };
+    let last =
+        LastSigned { key, bytes: vec![1, 2], signature: Signature::from_raw(Curve::Bls12_381, &[8; 96]).unwrap() };
+    let member = Member { address: "n1:7101".parse().unwrap(), fingerprint: Fingerprint([6; 32]) };
+    let claim = Claim {
+        key,
+        chain: None,
+        enabled: true,
+        first: Level::new(10).unwrap(),
+        highest: Level::new(11),
+        is_new: false,
+        last: None,
+    };
+    let card = Card {
+        cluster: Some([7; 16]),
+        address: member.address.clone(),
+        members: [(1, member.clone())].into(),
+        majority: [member.fingerprint].into(),
+        claims: vec![claim],
+        ..Card::default()
+    };
+
+    Extensions {
+        note: Some(Note { name: Some("paris".parse().unwrap()), trips_ms: [(2, 40)].into(), ..Note::default() }),
+        witness: Some(WitnessReport {
+            records: Records::default(),
+            blind: Some("offline".to_owned()),
+            has_heartbeat: true,
+        }),
+        trusted_boots: Some([(2, Boot { counter: 3, nonce: [4; 16] })].into()),
+        shares: [(key, Holding { shares: vec![share], has_whole_key: false })].into(),
+        stuck: true,
+        announcements: vec![Arc::new(Met { sender: member.fingerprint, card })],
+        signing_history: Some(SigningHistory {
+            signed: vec![Noted { last, era: 4 }],
+            called_minutes: vec![(member, 30)],
+        }),
+        device_keys: [(key, Some(Attempt { entry: 9, message: digest, answer: Answer::Pending }))].into(),
+        votes_only: true,
+    }
+}
+
+#[test]
+fn every_extension_keeps_its_wire_format() {
+    assert_eq!(golden_values().encode(), golden_bytes());
+
+    let (decoded, errors) = Extensions::decode(&golden_bytes());
+    assert_eq!(errors, DecodeErrors::new());
+    assert_eq!(decoded.encode(), golden_bytes());
+}
+
+#[test]
+fn padding_and_unknown_tags_are_ignored() {
+    let mut hello = hello(2, None, None);
+    pad(&mut hello, 3);
+    assert_eq!(hello.more, [(4, vec![0, 0, 0])].into());
+
+    hello.more.insert(255, vec![1]);
+    let (decoded, errors) = Extensions::decode(&hello.more);
+    assert!(errors.is_empty());
+    assert!(decoded.encode().is_empty());
+}
+
+#[test]
+fn a_malformed_extension_does_not_affect_the_others() {
+    for tag in [
+        Tag::Note,
+        Tag::Witness,
+        Tag::TrustedBoots,
+        Tag::Shares,
+        Tag::Announcements,
+        Tag::SigningHistory,
+        Tag::DeviceKeys,
+    ] {
+        let mut encoded = golden_bytes();
+        encoded.get_mut(&tag.into()).unwrap().pop();
+        let (decoded, errors) = Extensions::decode(&encoded);
+        assert_eq!(Vec::from_iter(errors.into_keys()), [tag]);
+
+        encoded.remove(&tag.into());
+        assert_eq!(decoded.encode(), encoded);
+    }
+}
