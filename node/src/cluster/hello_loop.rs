@@ -14,9 +14,9 @@ use rules::mutant::{self, Mutant};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::Inner;
 use super::member::RaftNode;
 use super::peer_server::HelloReply;
-use super::{Inner, peer_timeout};
 use crate::config::stretch;
 use crate::exit::{Exit, ExitError};
 use crate::hello::pad;
@@ -112,7 +112,7 @@ impl Inner {
         let (before, timeout) = self.peers.read(id, |peer| {
             // After a failure, the peer may be farther away than this node knows.
             let least = peer.call_error.as_ref().map(|_| self.times.patience());
-            let timeout = stretch(peer_timeout(&self.times), 4, peer.distance());
+            let timeout = stretch(self.times.peer_timeout(), 4, peer.distance());
             (peer.last_hello(), timeout.max(least.unwrap_or_default()))
         });
         let response = self
@@ -133,7 +133,7 @@ impl Inner {
 
     /// Stops this node if another process with the same data directory was there first.
     fn stop_as_duplicate(&self) {
-        let timeout = peer_timeout(&self.times).saturating_mul(4);
+        let timeout = self.times.peer_timeout().saturating_mul(4);
         for (id, peer) in self.peers.all() {
             if let Some(reported) = peer.reported
                 && let PeerTrust::Duplicate(reason) = &reported.trust

@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::capabilities::rank;
 use super::member::RaftNode;
 use super::peer_server::not_handled;
-use super::{Inner, View, peer_timeout};
+use super::{Inner, View};
 use crate::config::stretch;
-use crate::peers::peer_table::PeerState;
+use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::transport::CallError;
 
 /// How long the first candidate waits. Nodes up to 0.6.0 refuse a pre-vote until they have noticed the end too.
@@ -157,7 +157,7 @@ impl Inner {
         let view = self.view.borrow();
         let own = rank(view.me.unwrap_or_default(), &own);
         let others = view
-            .alive(peer_timeout(&self.times))
+            .live_voters(Liveness::Fresh, &self.times)
             .into_iter()
             .filter(|(id, _)| Some(*id) != lost && !view.stuck.contains_key(id));
         let earlier = others.filter(|(id, other)| rank(*id, &other.criteria()) < own);

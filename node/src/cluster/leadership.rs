@@ -15,7 +15,8 @@ use super::capabilities::{better_leader, next_in_turn, transfer_target};
 use super::member::RaftNode;
 use super::requests::after;
 use super::rivals::MEETING_TIME;
-use super::{Capabilities, Cluster, Inner, View, peer_timeout};
+use super::{Capabilities, Cluster, Inner, View};
+use crate::peers::peer_table::Liveness;
 
 /// Why leadership was not transferred.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -170,7 +171,7 @@ impl Inner {
     fn has_listened(&self, raft_node: &RaftNode) -> bool {
         let reaches_majority = || {
             let view = self.view.borrow();
-            let reached = view.alive(peer_timeout(&self.times)).len().saturating_add(1);
+            let reached = view.live_voters(Liveness::Fresh, &self.times).len().saturating_add(1);
             reached.saturating_mul(2) > view.voters.len()
         };
         if raft_node.may_lead.load(Ordering::Relaxed) {
@@ -245,7 +246,7 @@ impl Cluster {
             }
             // A new leader learns only with the first heartbeat which nodes follow it, and a node that has just
             // restarted is trusted within a second.
-            let alive = now.alive(peer_timeout(&self.0.times));
+            let alive = now.live_voters(Liveness::Fresh, &self.0.times);
             if transfer_target(&alive).is_none() || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(()))) {
                 return Err(TransferError::Nobody);
             }
@@ -277,7 +278,7 @@ impl Cluster {
             raft_node.raft.trigger().transfer_leader(to).await.ok();
             return true;
         }
-        let alive = self.0.view.borrow().alive(peer_timeout(&self.0.times));
+        let alive = self.0.view.borrow().live_voters(Liveness::Fresh, &self.0.times);
         let later = alive.range((Bound::Excluded(to), Bound::Unbounded));
         let next = later.chain(&alive).next().map_or(to, |(id, _)| *id);
         tracing::warn!(to, next, "a node did not take over in time; asking the next one");

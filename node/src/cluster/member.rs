@@ -21,9 +21,9 @@ use rules::state::{NodeStatus, State};
 use tokio::time::Instant;
 
 use super::view::View;
-use super::{Inner, peer_timeout, state_check};
+use super::{Inner, state_check};
 use crate::exit::{Exit, ExitError};
-use crate::peers::peer_table::{Leadership, NumberedHello, ReceivedHello};
+use crate::peers::peer_table::{Leadership, Liveness, NumberedHello, ReceivedHello};
 use crate::peers::pins::Pins;
 use crate::peers::transport::Peer;
 use crate::peers::trust::PeerTrust;
@@ -177,12 +177,7 @@ impl Inner {
         let mut states = self.peers.all();
         let others = members.keys().filter(|id| **id != me);
         let peers: BTreeMap<_, _> = others.map(|id| (*id, states.remove(id).unwrap_or_default())).collect();
-        // By then, the others have noticed it too, and said so in their hellos.
-        let silent_after = peer_timeout(&self.times).saturating_mul(3);
-        let silent = peers.iter().filter(|(_, peer)| {
-            let age = peer.age();
-            age.is_none_or(|age| age > silent_after)
-        });
+        let silent = peers.iter().filter(|(_, peer)| peer.liveness(&self.times) == Liveness::Silent);
         let silent = silent.map(|(id, _)| *id).collect();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let reported = peers.iter().filter(|(id, _)| voters.contains(id));

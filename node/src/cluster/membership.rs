@@ -18,8 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::member::RaftNode;
 use super::shares::spare;
-use super::{Capabilities, Cluster, peer_timeout};
-use crate::peers::peer_table::PeerState;
+use super::{Capabilities, Cluster};
 
 /// A change of the membership.
 type Change = ChangeMembers<u64, Member>;
@@ -102,7 +101,6 @@ impl Leader {
     /// some time to finish its requests and to store that it was removed.
     fn gone(&mut self, cluster: &Cluster, nodes: &BTreeMap<u64, NodeRecord>, membership: &Membership) -> BTreeSet<u64> {
         let times = &cluster.0.times;
-        let silent = peer_timeout(times).saturating_mul(2);
         let view = cluster.0.view.borrow();
         let leaving = nodes.iter().filter(|(id, node)| {
             node.status == NodeStatus::Leaving && membership.voter_ids().all(|voter| voter != **id)
@@ -110,9 +108,9 @@ impl Leader {
         let leaving: BTreeSet<u64> = leaving.map(|(id, _)| *id).collect();
         self.left.retain(|id, _| leaving.contains(id));
         let is_gone = |id: &u64| {
-            let age = view.peers.get(id).and_then(PeerState::age);
+            let is_responsive = view.peers.get(id).is_some_and(|peer| peer.liveness(times).is_responsive());
             let left = self.left.entry(*id).or_insert_with(Instant::now);
-            age.is_none_or(|age| age >= silent) || left.elapsed() >= times.operator_deadline
+            !is_responsive || left.elapsed() >= times.operator_deadline
         };
         leaving.into_iter().filter(is_gone).collect()
     }
@@ -200,8 +198,7 @@ fn check_ready(
         }
     }
     // The key of a node that does not respond is lost already.
-    let silent = peer_timeout(&cluster.0.times).saturating_mul(2);
-    let alive = |id: &u64| view.peers.get(id).filter(|peer| peer.age().is_some_and(|age| age < silent));
+    let alive = |id: &u64| view.peers.get(id).filter(|peer| peer.liveness(&cluster.0.times).is_responsive());
     let own = cluster.capabilities();
     let node = |id: u64| match id == metrics.id {
         true => Some((id, own.clone())),

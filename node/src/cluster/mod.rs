@@ -55,14 +55,13 @@ pub use self::shares::NodeShares;
 pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
 pub use self::view::View;
-pub(crate) use self::view::responds;
 use crate::config::{Snapshots, Times};
 use crate::exit::{Exit, ExitError};
 use crate::hello::Extensions;
 pub use crate::hello::card::{Card, Claim, LastSigned};
 use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::link::Clients;
-use crate::peers::peer_table::PeerTable;
+use crate::peers::peer_table::{Liveness, PeerTable};
 use crate::peers::pins::PinSet;
 use crate::peers::transport::Transport;
 
@@ -258,7 +257,7 @@ impl Cluster {
     /// Returns whether this node, with these capabilities, leaves the keys that its device has failed to another node.
     pub(crate) fn leaves_failed_keys(&self, own: &Capabilities) -> bool {
         let view = self.0.view.borrow();
-        let mut peers = view.alive(peer_timeout(&self.0.times));
+        let mut peers = view.live_voters(Liveness::Fresh, &self.0.times);
         peers.retain(|id, _| !view.stuck.contains_key(id));
         capabilities::leaves_failed_keys(own, &peers)
     }
@@ -269,8 +268,7 @@ impl Cluster {
     pub(crate) fn would_transfer(&self, key: &PublicKeyHash) -> bool {
         let mut own = self.0.own_capabilities();
         own.can_sign.insert(*key, false);
-        let recently = peer_timeout(&self.0.times).saturating_mul(2);
-        capabilities::better_leader(&own, &self.0.view.borrow().alive(recently)).is_some()
+        capabilities::better_leader(&own, &self.0.view.borrow().live_voters(Liveness::Overdue, &self.0.times)).is_some()
     }
 }
 
@@ -279,11 +277,6 @@ pub(crate) fn some<I: ExactSizeIterator + Clone>(all: I, turn: usize) -> impl It
     let count = all.len().min(16);
     let first = turn.wrapping_mul(count).checked_rem(all.len());
     all.cycle().skip(first.unwrap_or(0)).take(count)
-}
-
-/// Returns how long a peer counts as alive after its last hello.
-fn peer_timeout(times: &Times) -> Duration {
-    times.hello_interval.saturating_mul(2)
 }
 
 impl fmt::Debug for Cluster {

@@ -16,7 +16,7 @@ use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;
-use super::{Inner, View, responds};
+use super::{Inner, View};
 use crate::config::Times;
 use status::Stuck;
 
@@ -61,7 +61,9 @@ impl Progress {
         let mut stuck = BTreeMap::from_iter(view.me.filter(|_| view.delay > limit).map(|me| (me, Stuck::Disk)));
         // Not only what is committed, because a cluster that commits nothing would reach every goal.
         let mut newest = view.committed.max(stored.filter(|_| view.is_leader));
-        for (id, peer) in view.peers.iter().filter(|(_, peer)| responds(peer, times) && !peer.has_ended()) {
+        for (id, peer) in
+            view.peers.iter().filter(|(_, peer)| peer.liveness(times).is_responsive() && !peer.has_ended())
+        {
             if let Some((hello, at)) = peer.trusted_hello().zip(peer.hello_at) {
                 let stored = hello.durable.map(|id| id.index);
                 positions.insert(*id, (Some(hello.boot), stored.min(hello.applied), at));

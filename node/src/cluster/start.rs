@@ -20,7 +20,7 @@ use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
     BootstrapError, Capabilities, Cluster, Inner, Setup, View, hello_loop, join, leader_watch, leadership, membership,
-    peer_timeout, peer_watch, progress, raft_config, rivals, view_loop,
+    peer_watch, progress, raft_config, rivals, view_loop,
 };
 use crate::config::{DISTANCE_MAX, Times, stretch};
 use crate::exit::{Exit, ExitError};
@@ -46,7 +46,7 @@ impl Cluster {
     /// Returns an error with the exit code of the process.
     pub async fn start(setup: Setup) -> Result<Self, ExitError> {
         let Setup { data_dir, transport, times, snapshots, clock, audit, address } = setup;
-        let peers = PeerTable::new(data_dir.peer_records().clone(), peer_timeout(&times));
+        let peers = PeerTable::new(data_dir.peer_records().clone(), times.peer_timeout());
         let clients = Clients {
             transport: Arc::clone(&transport),
             boot: data_dir.boot(),
@@ -214,8 +214,8 @@ impl Cluster {
 /// Returns how long a started node listens before it votes. It knows no distance yet, and a first hello needs three round trips.
 fn listening_time(times: &Times) -> Duration {
     match mutant::active(Mutant::ListensTooShort) {
-        true => peer_timeout(times),
-        false => stretch(peer_timeout(times), 2, DISTANCE_MAX),
+        true => times.peer_timeout(),
+        false => stretch(times.peer_timeout(), 2, DISTANCE_MAX),
     }
 }
 

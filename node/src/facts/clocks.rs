@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft_store::replica::system_clock;
 
-use crate::cluster::{View, responds};
+use crate::cluster::View;
 use crate::config::Times;
 
 /// Clocks may differ by this much. The alert has the same limit.
@@ -23,7 +23,7 @@ pub(super) fn off(view: &View, times: &Times) -> BTreeMap<u64, Duration> {
     let mut clocks = clocks(view, system_clock()());
     clocks.retain(|id, _| {
         let peer = view.peers.get(id);
-        peer.is_none_or(|peer| responds(peer, times))
+        peer.is_none_or(|peer| peer.liveness(times).is_responsive())
     });
     wrong(&clocks)
 }

@@ -27,7 +27,7 @@ use tokio::time::sleep;
 pub(crate) use self::clocks::leader_clock;
 pub(crate) use self::keys::signed;
 pub use self::roster::{Roster, RosterKey, Server};
-use crate::cluster::{Capabilities, Cluster, View, responds};
+use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;
 use crate::keys::Keyring;
 use crate::metrics::{Faults, Metrics};
@@ -128,7 +128,8 @@ impl Observer {
     fn node(&self, view: &View, id: u64, member: &Member) -> NodeReport {
         let (own, peer) = (view.me == Some(id), view.peers.get(&id));
         let hello = peer.and_then(|peer| peer.hello.as_ref());
-        let is_heard = own || peer.is_some_and(|peer| responds(peer, &self.config.times) && !peer.has_ended());
+        let is_heard =
+            own || peer.is_some_and(|peer| peer.liveness(&self.config.times).is_responsive() && !peer.has_ended());
         let capabilities = match own {
             true => self.cluster.capabilities(),
             false => peer.and_then(Capabilities::of).unwrap_or_default(),

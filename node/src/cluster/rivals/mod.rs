@@ -38,7 +38,7 @@ use self::memory::Memory;
 pub(super) use self::memory::keep;
 use self::rule::Side;
 pub(crate) use self::rule::proven;
-use super::{Cluster, Inner, after, responds};
+use super::{Cluster, Inner, after};
 use crate::config::{DISTANCE_MAX, stretch};
 use crate::hello::card::{CLAIMS_MAX, Card, Claim, LastSigned};
 use crate::hello::{Extensions, Met};
@@ -131,7 +131,7 @@ impl Inner {
             let view = self.view.borrow();
             let members = view.members.iter().map(|(id, member)| (view.peers.get(id), member.fingerprint));
             let trusted = members.clone().filter(|(peer, _)| {
-                peer.is_some_and(|peer| responds(peer, &self.times) && peer.running_boot().is_some())
+                peer.is_some_and(|peer| peer.liveness(&self.times).is_responsive() && peer.running_boot().is_some())
             });
             let trusted = trusted.map(|(_, key)| key).chain([me]).collect();
             (view.cluster, members.map(|(_, key)| key).collect(), trusted)
@@ -182,7 +182,7 @@ impl Inner {
     fn with_cards<T: Default>(&self, read: impl FnOnce(&Side<'_>, &[Arc<Met>]) -> T) -> T {
         let mut cards: Vec<Arc<Met>> = {
             let view = self.view.borrow();
-            let peers = view.peers.values().filter(|it| responds(it, &self.times));
+            let peers = view.peers.values().filter(|peer| peer.liveness(&self.times).is_responsive());
             peers
                 .filter_map(PeerState::trusted_extensions)
                 .flat_map(|extensions| &extensions.announcements)

@@ -12,9 +12,9 @@ use rules::state::{NodeRecord, NodeStatus};
 use status::Stuck;
 use tokio::time::Instant;
 
-use super::{Capabilities, StateCheck, peer_timeout, shares};
+use super::{Capabilities, StateCheck, shares};
 use crate::config::{Times, stretch};
-use crate::peers::peer_table::PeerState;
+use crate::peers::peer_table::{Liveness, PeerState};
 
 /// What this node knows of its cluster now. It may be old, so it never permits a signature.
 #[derive(Clone, Debug, Default)]
@@ -105,7 +105,7 @@ impl View {
         } else {
             let peer = self.peers.get(&leader)?;
             let has_majority = Some(self.reached_by(leader).len()) >= self.majority();
-            responds(peer, times) && peer.untrusted_because.is_none() && has_majority
+            peer.liveness(times).is_responsive() && peer.untrusted_because.is_none() && has_majority
         };
         is_followed.then_some(leader)
     }
@@ -144,7 +144,7 @@ impl View {
     }
 
     pub(crate) fn responding_voters(&self, times: &Times) -> impl Iterator<Item = u64> {
-        let runs = |peer: &PeerState| responds(peer, times) && peer.running_boot().is_some();
+        let runs = |peer: &PeerState| peer.liveness(times).is_responsive() && peer.running_boot().is_some();
         let voters = self.voters.iter().copied();
         voters.filter(move |id| self.me == Some(*id) || self.peers.get(id).is_some_and(runs))
     }
@@ -177,13 +177,10 @@ impl View {
         self.is_leaving() && !votes && !self.is_leader
     }
 
-    /// Returns the capabilities of the other voters whose last hello is younger than `timeout`.
-    pub(super) fn alive(&self, timeout: Duration) -> BTreeMap<u64, Capabilities> {
+    /// Returns the capabilities of the other voters that haven't exited and whose liveness is `worst` or better.
+    pub(super) fn live_voters(&self, worst: Liveness, times: &Times) -> BTreeMap<u64, Capabilities> {
         let peers = self.peers.iter().filter(|(id, _)| self.voters.contains(id)).filter(|(_, peer)| !peer.has_ended());
-        let alive = peers.filter(|(_, peer)| {
-            let limit = stretch(timeout, 1, peer.distance());
-            peer.age().is_some_and(|age| age < limit)
-        });
+        let alive = peers.filter(|(_, peer)| peer.liveness(times) <= worst);
         let capabilities = alive.filter_map(|(id, peer)| {
             let mut capabilities = Capabilities::of(peer)?;
             capabilities.reached_by = self.reached_by(*id);
@@ -224,7 +221,7 @@ impl View {
         let staying = self.voters.iter().filter(stays).count();
         // If no majority stays, waiting for one would only delay the stop.
         let needed = self.majority().unwrap_or_default().min(staying);
-        let mut successors = self.alive(peer_timeout(times));
+        let mut successors = self.live_voters(Liveness::Fresh, times);
         successors.retain(|id, _| {
             // A hello is not enough: the last one of the previous leader may be younger than this leadership.
             let acked_at = self.acked_at.get(id);
@@ -234,10 +231,4 @@ impl View {
         });
         successors
     }
-}
-
-/// Returns whether a peer has sent a hello a moment ago.
-pub(crate) fn responds(peer: &PeerState, times: &Times) -> bool {
-    let limit = times.hello_interval.saturating_mul(4);
-    peer.age().is_some_and(|age| age < limit)
 }

@@ -9,6 +9,7 @@
 //! **Invariant:** at most one boot of a peer is trusted at a time, and never one with a lower boot
 //! counter than an earlier one.
 
+mod liveness;
 mod peer_state;
 mod silence;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(crate) use self::liveness::Liveness;
 pub use self::peer_state::PeerState;
 use super::transport::Peer;
 use super::trust::{PeerTrust, ReportedTrust};

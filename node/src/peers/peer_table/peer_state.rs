@@ -12,8 +12,8 @@ use rules::names::Address;
 use tokio::time::Instant;
 
 use super::silence::Silence;
-use super::{Leadership, ReceivedHello, end_of_log};
-use crate::config::DISTANCE_MAX;
+use super::{Leadership, Liveness, ReceivedHello, end_of_log};
+use crate::config::{DISTANCE_MAX, Times};
 use crate::hello::{DecodeErrors, Extensions, Tag};
 use crate::peers::trust::{PeerTrust, ReportedTrust};
 
@@ -65,6 +65,10 @@ impl PeerState {
     /// Returns the time since the last hello.
     pub fn age(&self) -> Option<Duration> {
         self.hello_at.map(|at| at.elapsed())
+    }
+
+    pub(crate) fn liveness(&self, times: &Times) -> Liveness {
+        Liveness::of(self.age(), self.distance(), times)
     }
 
     /// Returns how long the last exchange of hellos took.
