@@ -29,7 +29,7 @@ pub(super) async fn run(cluster: Cluster, members: Vec<Member>) {
             match cluster.request_binding(number, member).await {
                 Ok(binding) => match cluster.bind(binding).await {
                     Ok(()) => return,
-                    Err(error) => return cluster.0.stop(error),
+                    Err(error) => return cluster.0.context.stop(error),
                 },
                 Err(error) if logged.get(&number) == Some(&error) => {}
                 Err(error) => {
@@ -46,8 +46,8 @@ impl Cluster {
     /// Asks a member for the cluster. This node does not know any ids yet, so `number` only tells
     /// the members apart.
     async fn request_binding(&self, number: u64, member: &Member) -> Result<ClusterBinding, String> {
-        let timeout = self.0.times.patience();
-        let clients = &self.0.clients;
+        let timeout = self.0.context.times.patience();
+        let clients = &self.0.context.clients;
         let response = clients
             .call(number, member, RequestKind::Join, Vec::new(), timeout)
             .await
@@ -57,7 +57,7 @@ impl Cluster {
 
     async fn bind(&self, binding: ClusterBinding) -> Result<(), ExitError> {
         let _one_at_a_time = self.0.bootstrapping.lock().await;
-        self.0.data_dir.bind(binding.clone())?;
+        self.0.context.data_dir.bind(binding.clone())?;
         tracing::info!(me = binding.me, "joined the cluster");
         self.join(binding).await
     }

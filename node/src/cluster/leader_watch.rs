@@ -7,19 +7,24 @@
 //! one node that is wrong about the leader deposes nobody.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
-use raft_store::types::Types;
+use parking_lot::Mutex;
+use raft_store::types::{LogId, Types};
 use rules::mutant::{self, Mutant};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::capabilities::rank;
 use super::member::RaftNode;
 use super::peer_server::not_handled;
-use super::{Inner, View};
+use super::rivals::MEETING_TIME;
+use super::{Context, View};
 use crate::config::stretch;
+use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::transport::CallError;
 
@@ -29,17 +34,27 @@ const FIRST_WAIT: Duration = Duration::from_millis(2);
 /// The shortest time that each candidate waits for the one before it, which may be unable to win.
 const TURN_MIN: Duration = Duration::from_millis(15);
 
+/// Tracks the leader's messages, and decides when this node votes or stands for election.
+pub(super) struct LeaderMonitor {
+    context: Arc<Context>,
+    candidate_filter: CandidateFilter,
+    /// When this node last accepted a message of a leader, or started.
+    append_at: Mutex<Instant>,
+    /// Held while Raft handles a message of the leader.
+    appending: Semaphore,
+}
+
 /// Sends heartbeats while this node leads. Runs until it is aborted.
-pub(super) async fn beat(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
-    let mut view = inner.view.subscribe();
+pub(super) async fn beat(context: Arc<Context>, raft_node: Arc<RaftNode>) {
+    let mut view = context.view.subscribe();
     while view.wait_for(|view| view.is_leader).await.is_ok() {
         raft_node.raft.trigger().heartbeat().await.ok();
-        sleep(inner.times.heartbeat).await;
+        sleep(context.times.heartbeat).await;
     }
 }
 
 /// Starts elections. Runs until it is aborted.
-pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
+pub(super) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
     let (mut term, mut since) = (0, Instant::now());
     loop {
         // A term that has just begun may get its leader in a moment.
@@ -49,14 +64,93 @@ pub(super) async fn run(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
             }
             // Half a round trip early, so that the question arrives when the other node misses the leader.
             let on_the_way = distance_without(view, view.leader).div_f32(2.0);
-            since.elapsed().min(inner.silence()).saturating_add(on_the_way)
+            since.elapsed().min(monitor.silence()).saturating_add(on_the_way)
         };
-        inner.miss_leader(term_since).await;
-        inner.elect_next(&raft_node).await;
+        monitor.miss_leader(term_since).await;
+        monitor.elect_next(&raft_node).await;
     }
 }
 
-impl Inner {
+impl LeaderMonitor {
+    pub(super) fn new(context: Arc<Context>, candidate_filter: CandidateFilter) -> Self {
+        Self { context, candidate_filter, append_at: Mutex::new(Instant::now()), appending: Semaphore::new(1) }
+    }
+
+    /// Lets one message of the leader pass at a time. Openraft stops if it has to note the end of the log for one
+    /// message after it has begun to write the entries of the next one.
+    pub(super) async fn turn_to_append(&self) -> Result<SemaphorePermit<'_>, CallError> {
+        // While the disk hangs, those that wait must not fill the connection.
+        let turn = timeout(self.context.times.patience(), self.appending.acquire()).await;
+        turn.map_err(|_elapsed| not_handled("its disk hangs"))?.map_err(not_handled)
+    }
+
+    /// Records that Raft has accepted a message from the leader.
+    pub(super) fn record_append(&self, raft_node: &RaftNode) {
+        *self.append_at.lock() = Instant::now();
+        // The leader has listened for other clusters, or led before this node started.
+        raft_node.may_lead.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits for the leader's current message to be handled, and blocks all later ones permanently.
+    pub(super) async fn block_appends(&self) {
+        drop(self.appending.acquire().await.map(SemaphorePermit::forget));
+    }
+
+    /// Checks that a candidate whose log ends at `last` passes the candidate filter.
+    pub(super) fn check_candidate(&self, raft_node: &RaftNode, last: Option<LogId>) -> Result<(), CallError> {
+        // A node that has just started must not wait for its next tick to vote.
+        self.candidate_filter.update(raft_node.other_voters(), raft_node.log.durable().last);
+        self.candidate_filter.check(last).map_err(not_handled)
+    }
+
+    /// Returns whether this node passes its own candidate filter, and has listened for other clusters.
+    fn may_win(&self, raft_node: &RaftNode) -> bool {
+        let durable = raft_node.log.durable().last;
+        let others = raft_node.other_voters();
+        self.candidate_filter.update(others, durable);
+        self.candidate_filter.check(durable).is_ok() && self.has_listened(raft_node)
+    }
+
+    /// Returns whether this node may become a candidate. It must pass its own candidate filter. If it
+    /// is of no use as a leader, it waits for three more election timeouts. It never waits forever,
+    /// because it may have the longest log.
+    pub(super) fn is_candidate(&self, raft_node: &RaftNode) -> bool {
+        let may_win = self.may_win(raft_node);
+        let view = self.context.view.borrow();
+        let late = view.stretch(self.context.times.election_max.saturating_mul(3), 3);
+        let leader = view.leader.filter(|leader| view.me != Some(*leader));
+        // A leader that restarted sends hellos, but no longer leads.
+        let leader_is_silent = leader.is_none() || self.append_at.lock().elapsed() > late;
+        let is_useful = self.context.capabilities.borrow().may_lead() && !view.is_stuck();
+        may_win && (is_useful || leader_is_silent)
+    }
+
+    /// Returns whether another cluster with the same keys had a moment to show its card. The time
+    /// counts from the first contact with a majority, because a switch may start later than the nodes.
+    fn has_listened(&self, raft_node: &RaftNode) -> bool {
+        let reaches_majority = || {
+            let view = self.context.view.borrow();
+            let reached = view.live_voters(Liveness::Fresh, &self.context.times).len().saturating_add(1);
+            reached.saturating_mul(2) > view.voters.len()
+        };
+        if raft_node.may_lead.load(Ordering::Relaxed) {
+            return true;
+        }
+        if raft_node.reached_majority_at.get().is_none() && reaches_majority() {
+            raft_node.reached_majority_at.set(Instant::now()).ok();
+        }
+        let since = raft_node.reached_majority_at.get();
+        // A node that only votes lets the others begin.
+        let later = self.context.times.election_max.saturating_mul(if self.context.capabilities.borrow().votes_only {
+            2
+        } else {
+            0
+        });
+        let has_waited = since.is_some_and(|since| since.elapsed() >= MEETING_TIME.saturating_add(later));
+        raft_node.may_lead.fetch_or(has_waited, Ordering::Relaxed);
+        has_waited
+    }
+
     /// Returns for how long this node has heard no leader. While it stores a message, the leader sends no other.
     fn silence(&self) -> Duration {
         match self.appending.available_permits() {
@@ -71,7 +165,7 @@ impl Inner {
             let leader = view.leader.and_then(|leader| view.peers.get(&leader));
             // TCP needs a round trip to repeat a lost packet. Not the one to the leader: the followers must miss it
             // together, or their turns collide.
-            let limit = view.stretch(self.times.heartbeat.saturating_add(self.times.election_max), 1);
+            let limit = view.stretch(self.context.times.heartbeat.saturating_add(self.context.times.election_max), 1);
             let left = limit.saturating_sub(silence(view));
             match leader.is_some_and(PeerState::has_ended) || view.is_only_voter() {
                 _ if view.is_leader => Some(limit),
@@ -79,7 +173,7 @@ impl Inner {
                 false => (!left.is_zero()).then_some(left),
             }
         };
-        let mut view = self.view.subscribe();
+        let mut view = self.context.view.subscribe();
         loop {
             let Some(left) = left(&view.borrow_and_update()) else {
                 return;
@@ -96,13 +190,13 @@ impl Inner {
         request: VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, CallError> {
         let (followed, term) = {
-            let view = self.view.borrow();
+            let view = self.context.view.borrow();
             (view.leader.is_some() && !view.is_leader, view.term)
         };
         let its_last = request.last_log_id;
         if followed && !mutant::active(Mutant::LeaderNotMissed) {
             let missed = self.miss_leader(|_| self.silence());
-            let missed = timeout(self.times.election_max, missed).await;
+            let missed = timeout(self.context.times.election_max, missed).await;
             missed.map_err(|_elapsed| not_handled("this node still hears its leader"))?;
             give_up_lease(raft_node, term).await;
         }
@@ -116,7 +210,7 @@ impl Inner {
 
     /// Tries to become the leader, until there is one.
     async fn elect_next(&self, raft_node: &RaftNode) {
-        let (started, mut view) = (Instant::now(), self.view.subscribe());
+        let (started, mut view) = (Instant::now(), self.context.view.subscribe());
         let (lost, first_term) = {
             let view = view.borrow();
             (view.leader, view.term)
@@ -136,28 +230,28 @@ impl Inner {
             let now = view.borrow().term;
             wait = if std::mem::replace(&mut term, now) != now {
                 // An election has begun. It may only be slow, or the votes were split all the same.
-                turn = turn.saturating_mul(2).min(self.times.patience());
+                turn = turn.saturating_mul(2).min(self.context.times.patience());
                 turn.saturating_mul(self.earlier(lost).saturating_add(1))
             } else if self.is_candidate(raft_node) {
                 raft_node.raft.trigger().elect(true).await.ok();
                 // Not at the end of a turn, when the next candidate starts.
-                match started.elapsed() < self.times.election_max {
+                match started.elapsed() < self.context.times.election_max {
                     true => turn.mul_f32(0.7),
-                    false => turn.mul_f32(0.7).max(self.times.election_min),
+                    false => turn.mul_f32(0.7).max(self.context.times.election_min),
                 }
             } else {
-                self.times.heartbeat
+                self.context.times.heartbeat
             };
         }
     }
 
     /// Returns the number of candidates that should try before this node.
     fn earlier(&self, lost: Option<u64>) -> u32 {
-        let own = self.own_capabilities().criteria();
-        let view = self.view.borrow();
+        let own = self.context.own_capabilities().criteria();
+        let view = self.context.view.borrow();
         let own = rank(view.me.unwrap_or_default(), &own);
         let others = view
-            .live_voters(Liveness::Fresh, &self.times)
+            .live_voters(Liveness::Fresh, &self.context.times)
             .into_iter()
             .filter(|(id, _)| Some(*id) != lost && !view.stuck.contains_key(id));
         let earlier = others.filter(|(id, other)| rank(*id, &other.criteria()) < own);
@@ -167,8 +261,8 @@ impl Inner {
     /// Returns more than a candidate needs until the others have its vote request: on a slow network or
     /// disk, a fixed time would interrupt each attempt.
     fn turn(&self, lost: Option<u64>) -> Duration {
-        let view = self.view.borrow();
-        let fsync = view.last_fsync.min(self.times.heartbeat);
+        let view = self.context.view.borrow();
+        let fsync = view.last_fsync.min(self.context.times.heartbeat);
         // The third round trip is for a lost packet, which would otherwise split the votes.
         stretch(fsync, 3, distance_without(&view, lost)).max(TURN_MIN)
     }
@@ -182,7 +276,7 @@ fn distance_without(view: &View, leader: Option<u64>) -> Duration {
 }
 
 /// Lets this node vote although the lease of its leader in `term` has not ended. This lasts for the rest of the term, so from then on
-/// only [`Inner::pre_vote`] protects that leader.
+/// only [`LeaderMonitor::pre_vote`] protects that leader.
 async fn give_up_lease(raft_node: &RaftNode, term: u64) {
     let raft = &raft_node.raft;
     let metrics = raft.metrics().borrow_watched().clone();

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_store::replica::Replica;
 use rules::command::{FORMAT, OperatorCommand};
 use rules::mutant::{self, Mutant};
@@ -14,8 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use super::capabilities::{better_leader, next_in_turn, transfer_target};
 use super::member::RaftNode;
 use super::requests::after;
-use super::rivals::MEETING_TIME;
-use super::{Capabilities, Cluster, Inner, View};
+use super::{Capabilities, Context, LeaderMonitor, View};
 use crate::peers::peer_table::Liveness;
 
 /// Why leadership was not transferred.
@@ -37,7 +36,7 @@ pub enum TransferError {
 /// Openraft cannot cancel a transfer: until another node leads, this one neither proposes entries
 /// nor sends heartbeats. So [`run`] continues the transfer until then.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Transfer {
+struct Transfer {
     /// The term that it ends.
     term: u64,
     to: u64,
@@ -46,7 +45,7 @@ pub(super) struct Transfer {
 
 /// A follower through which all requests of a while came.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asker {
+struct Asker {
     node: u64,
     first: Instant,
     last: Instant,
@@ -61,51 +60,73 @@ const RETURN_AFTER: Duration = Duration::from_secs(3600);
 /// The default of `turn_ms`, if a node has a device.
 const TURN: Duration = Duration::from_secs(3600);
 
+/// Decides when this node should hand over leadership, and carries out the transfer.
+pub(super) struct Leadership {
+    context: Arc<Context>,
+    transfer: Mutex<Option<Transfer>>,
+    /// The follower through which the last requests to this leader came.
+    asker: Mutex<Option<Asker>>,
+    /// When the last request came.
+    asked_at: Mutex<Option<Instant>>,
+    /// When this node last tried to hand over to such a follower.
+    nearer_at: Mutex<Option<Instant>>,
+}
+
 /// Runs until it is aborted.
-pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
-    let inner = &cluster.0;
-    let mut tick = interval(inner.times.heartbeat);
+pub(super) async fn run(leadership: Arc<Leadership>, monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
+    let context = &leadership.context;
+    let mut tick = interval(context.times.heartbeat);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut better_since, mut leads_since) = (None, Instant::now());
     loop {
         tick.tick().await;
-        let is_candidate = inner.is_candidate(&raft_node);
+        let is_candidate = monitor.is_candidate(&raft_node);
         raft_node.raft.runtime_config().elect(is_candidate);
-        if !inner.view.borrow().is_leader {
-            (*inner.asker.lock(), better_since, leads_since) = (None, None, Instant::now());
+        if !context.view.borrow().is_leader {
+            (*leadership.asker.lock(), better_since, leads_since) = (None, None, Instant::now());
             continue;
         }
-        if cluster.continue_transfer(&raft_node).await {
+        if leadership.continue_transfer(&raft_node).await {
             continue;
         }
-        match inner.next_leader(&mut better_since, leads_since.elapsed()) {
+        match leadership.next_leader(&mut better_since, leads_since.elapsed()) {
             Some((to, why)) => {
                 tracing::info!(to, "transferring leadership {why}");
-                cluster.start_transfer(&raft_node, to).await;
+                leadership.start_transfer(&raft_node, to).await;
             }
-            None => agree_on_format(&cluster, &raft_node.replica).await,
+            None => agree_on_format(context, &raft_node.replica).await,
         }
     }
 }
 
-impl Inner {
+impl Leadership {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self {
+            context,
+            transfer: Mutex::default(),
+            asker: Mutex::default(),
+            asked_at: Mutex::default(),
+            nearer_at: Mutex::default(),
+        }
+    }
+
     /// Returns the node that should lead instead of this one now, and why. Notes since when another can do more.
     fn next_leader(&self, better_since: &mut Option<Instant>, led: Duration) -> Option<(u64, &'static str)> {
-        let (own, last) = (self.own_capabilities(), *self.transfer.lock());
-        let view = self.view.borrow();
-        let followers = view.successors(&self.times, own.draining);
-        if view.hangs(&self.times) && !mutant::active(Mutant::StuckLeaderStays) {
+        let (own, last) = (self.context.own_capabilities(), *self.transfer.lock());
+        let view = self.context.view.borrow();
+        let followers = view.successors(&self.context.times, own.draining);
+        if view.hangs(&self.context.times) && !mutant::active(Mutant::StuckLeaderStays) {
             let why = "because the disk or the audit file of this node hangs";
             return transfer_target(&followers).map(|to| (to, why));
         }
         // Without a key, every request for it fails. Any other reason can wait.
         let can_wait = own.can_sign.values().all(|can_sign| *can_sign);
         let has_device = followers.values().chain([&own]).any(|node| !node.device_keys.is_empty());
-        let turn = self.times.turn_ms.map(Duration::from_millis).or_else(|| has_device.then_some(TURN));
+        let turn = self.context.times.turn_ms.map(Duration::from_millis).or_else(|| has_device.then_some(TURN));
         let in_turn =
             turn.filter(|turn| self.has_had(*turn, led)).and_then(|_| next_in_turn(view.me?, &own, &followers));
         let in_turn = in_turn.map(|to| (to, "because it is the turn of that node"));
-        if can_wait && last.is_some_and(|last| last.started.elapsed() < self.times.transfer_interval) {
+        if can_wait && last.is_some_and(|last| last.started.elapsed() < self.context.times.transfer_interval) {
             return in_turn;
         }
         let better = better_leader(&own, &followers);
@@ -121,9 +142,13 @@ impl Inner {
 
     /// Returns whether a turn is over. It ends between two levels if there is a pause, so that no request waits.
     fn has_had(&self, turn: Duration, led: Duration) -> bool {
-        let pause = self.times.deadline..self.times.deadline.saturating_mul(2);
+        let pause = self.context.times.deadline..self.context.times.deadline.saturating_mul(2);
         let is_quiet = self.asked_at.lock().is_none_or(|at| pause.contains(&at.elapsed()));
-        led >= turn.saturating_add(if is_quiet { Duration::ZERO } else { turn.min(self.times.transfer_interval) })
+        led >= turn.saturating_add(if is_quiet {
+            Duration::ZERO
+        } else {
+            turn.min(self.context.times.transfer_interval)
+        })
     }
 
     /// Returns the far follower that gets all requests, if it can do as much as this node. It is the faster leader,
@@ -131,8 +156,8 @@ impl Inner {
     fn nearer_leader(&self, view: &View, own: &Capabilities, followers: &BTreeMap<u64, Capabilities>) -> Option<u64> {
         let Asker { node, first, last } = (*self.asker.lock())?;
         // Between two levels if there is a pause, so that no request waits for the transfer.
-        let is_quiet = last.elapsed() >= self.times.deadline;
-        let needed = self.times.transfer_interval.saturating_mul(if is_quiet { 1 } else { 2 });
+        let is_quiet = last.elapsed() >= self.context.times.deadline;
+        let needed = self.context.times.transfer_interval.saturating_mul(if is_quiet { 1 } else { 2 });
         let is_far = view.peers.get(&node)?.distance() > FORWARDING_MAX;
         let is_able = followers.get(&node)?.criteria().is_superset(&own.criteria());
         // A node that fails again and again, such as one with an SD card, must not get the leadership back each time.
@@ -144,55 +169,73 @@ impl Inner {
         })
     }
 
-    /// Returns whether this node passes its own candidate filter, and has listened for other clusters.
-    pub(super) fn may_win(&self, raft_node: &RaftNode) -> bool {
-        let durable = raft_node.log.durable().last;
-        let others = raft_node.other_voters();
-        self.candidate_filter.update(others, durable);
-        self.candidate_filter.check(durable).is_ok() && self.has_listened(raft_node)
+    /// Notes a request that came through this follower, or directly.
+    pub(super) fn note_request(&self, follower: Option<u64>) {
+        let (mut asker, now) = (self.asker.lock(), Instant::now());
+        *self.asked_at.lock() = Some(now);
+        let is_same = |it: &Asker| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
+        let first = asker.filter(is_same).map_or(now, |it| it.first);
+        *asker = follower.map(|node| Asker { node, first, last: now });
     }
 
-    /// Returns whether this node may become a candidate. It must pass its own candidate filter. If it
-    /// is of no use as a leader, it waits for three more election timeouts. It never waits forever,
-    /// because it may have the longest log.
-    pub(super) fn is_candidate(&self, raft_node: &RaftNode) -> bool {
-        let may_win = self.may_win(raft_node);
-        let view = self.view.borrow();
-        let late = view.stretch(self.times.election_max.saturating_mul(3), 3);
-        let leader = view.leader.filter(|leader| view.me != Some(*leader));
-        // A leader that restarted sends hellos, but no longer leads.
-        let leader_is_silent = leader.is_none() || self.append_at.lock().elapsed() > late;
-        let is_useful = self.capabilities.borrow().may_lead() && !view.is_stuck();
-        may_win && (is_useful || leader_is_silent)
-    }
-
-    /// Returns whether another cluster with the same keys had a moment to show its card. The time
-    /// counts from the first contact with a majority, because a switch may start later than the nodes.
-    fn has_listened(&self, raft_node: &RaftNode) -> bool {
-        let reaches_majority = || {
-            let view = self.view.borrow();
-            let reached = view.live_voters(Liveness::Fresh, &self.times).len().saturating_add(1);
-            reached.saturating_mul(2) > view.voters.len()
+    pub(super) async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
+        let mut view = self.context.view.subscribe();
+        let (raft_node, to) = loop {
+            let now = view.borrow_and_update().clone();
+            let Some(raft_node) = self.context.raft_node.get().filter(|_| now.is_leader) else {
+                return Err(TransferError::NotLeader);
+            };
+            let is_stopping = self.context.capabilities.borrow().draining;
+            if let Some(to) = transfer_target(&now.successors(&self.context.times, is_stopping)) {
+                break (raft_node, to);
+            }
+            // A new leader learns only with the first heartbeat which nodes follow it, and a node that has just
+            // restarted is trusted within a second.
+            let alive = now.live_voters(Liveness::Fresh, &self.context.times);
+            if transfer_target(&alive).is_none() || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(()))) {
+                return Err(TransferError::Nobody);
+            }
         };
-        if raft_node.may_lead.load(Ordering::Relaxed) {
+        self.start_transfer(raft_node, to).await;
+        let moved = |view: &View| view.leader.is_some() && !view.is_leader;
+        let moved = timeout_at(deadline, view.wait_for(moved)).await;
+        let leader = moved.ok().and_then(Result::ok).and_then(|view| view.leader);
+        leader.ok_or(TransferError::OutOfTime(to))
+    }
+
+    /// Asks a voter to take over. [`run`] does the rest.
+    pub(super) async fn start_transfer(&self, raft_node: &RaftNode, to: u64) {
+        let (term, started) = (self.context.view.borrow().term, Instant::now());
+        *self.transfer.lock() = Some(Transfer { term, to, started });
+        raft_node.raft.trigger().transfer_leader(to).await.ok();
+    }
+
+    /// Continues a transfer that this leader started, and returns whether there is one. A voter
+    /// that does not take over in time may be dead, so the next live one is asked, whatever it can
+    /// sign: it can transfer leadership again.
+    async fn continue_transfer(&self, raft_node: &RaftNode) -> bool {
+        let (last, now) = (*self.transfer.lock(), self.context.view.borrow().term);
+        let Some(Transfer { to, started, .. }) = last.filter(|last| last.term == now) else {
+            return false;
+        };
+        if started.elapsed() < self.context.view.borrow().stretch(self.context.times.election_max, 3) {
+            // It ignores a request that comes before the last log entry.
+            raft_node.raft.trigger().transfer_leader(to).await.ok();
             return true;
         }
-        if raft_node.reached_majority_at.get().is_none() && reaches_majority() {
-            raft_node.reached_majority_at.set(Instant::now()).ok();
-        }
-        let since = raft_node.reached_majority_at.get();
-        // A node that only votes lets the others begin.
-        let later = self.times.election_max.saturating_mul(if self.capabilities.borrow().votes_only { 2 } else { 0 });
-        let has_waited = since.is_some_and(|since| since.elapsed() >= MEETING_TIME.saturating_add(later));
-        raft_node.may_lead.fetch_or(has_waited, Ordering::Relaxed);
-        has_waited
+        let alive = self.context.view.borrow().live_voters(Liveness::Fresh, &self.context.times);
+        let later = alive.range((Bound::Excluded(to), Bound::Unbounded));
+        let next = later.chain(&alive).next().map_or(to, |(id, _)| *id);
+        tracing::warn!(to, next, "a node did not take over in time; asking the next one");
+        self.start_transfer(raft_node, next).await;
+        true
     }
 }
 
-async fn agree_on_format(cluster: &Cluster, replica: &Replica) {
+async fn agree_on_format(context: &Context, replica: &Replica) {
     let agreed = replica.state().format;
     let voters: Vec<_> = {
-        let view = cluster.0.view.borrow();
+        let view = context.view.borrow();
         let formats = |id: &u64| {
             if Some(*id) == view.me {
                 return (1..=FORMAT).collect();
@@ -203,7 +246,7 @@ async fn agree_on_format(cluster: &Cluster, replica: &Replica) {
         view.voters.iter().map(formats).collect()
     };
     if let Some(format) = next_format(agreed, &voters) {
-        let deadline = after(cluster.0.times.deadline);
+        let deadline = after(context.times.deadline);
         match replica.propose(OperatorCommand::Format { format }, deadline).await {
             Ok(committed) => {
                 tracing::info!(format, entry = %committed.entry, "the nodes use a new log format")
@@ -219,72 +262,6 @@ fn next_format(agreed: u16, voters: &[Vec<u16>]) -> Option<u16> {
     let new = voters.first()?.iter().filter(|format| **format > agreed);
     let common = new.filter(|format| voters.iter().all(|formats| formats.contains(format)));
     common.copied().max()
-}
-
-impl Cluster {
-    /// Notes a request that came through this follower, or directly.
-    pub(crate) fn note_request(&self, follower: Option<u64>) {
-        let (mut asker, now) = (self.0.asker.lock(), Instant::now());
-        *self.0.asked_at.lock() = Some(now);
-        let is_same = |it: &Asker| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
-        let first = asker.filter(is_same).map_or(now, |it| it.first);
-        *asker = follower.map(|node| Asker { node, first, last: now });
-    }
-
-    /// Transfers leadership to the voter that can do most, and waits until another node leads. This
-    /// may be a third one, if the voter does not take over within `election_max`.
-    pub async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
-        let mut view = self.view();
-        let (raft_node, to) = loop {
-            let now = view.borrow_and_update().clone();
-            let Some(raft_node) = self.0.raft_node.get().filter(|_| now.is_leader) else {
-                return Err(TransferError::NotLeader);
-            };
-            let is_stopping = self.0.capabilities.borrow().draining;
-            if let Some(to) = transfer_target(&now.successors(&self.0.times, is_stopping)) {
-                break (raft_node, to);
-            }
-            // A new leader learns only with the first heartbeat which nodes follow it, and a node that has just
-            // restarted is trusted within a second.
-            let alive = now.live_voters(Liveness::Fresh, &self.0.times);
-            if transfer_target(&alive).is_none() || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(()))) {
-                return Err(TransferError::Nobody);
-            }
-        };
-        self.start_transfer(raft_node, to).await;
-        let moved = |view: &View| view.leader.is_some() && !view.is_leader;
-        let moved = timeout_at(deadline, view.wait_for(moved)).await;
-        let leader = moved.ok().and_then(Result::ok).and_then(|view| view.leader);
-        leader.ok_or(TransferError::OutOfTime(to))
-    }
-
-    /// Asks a voter to take over. [`run`] does the rest.
-    pub(super) async fn start_transfer(&self, raft_node: &RaftNode, to: u64) {
-        let (term, started) = (self.0.view.borrow().term, Instant::now());
-        *self.0.transfer.lock() = Some(Transfer { term, to, started });
-        raft_node.raft.trigger().transfer_leader(to).await.ok();
-    }
-
-    /// Continues a transfer that this leader started, and returns whether there is one. A voter
-    /// that does not take over in time may be dead, so the next live one is asked, whatever it can
-    /// sign: it can transfer leadership again.
-    async fn continue_transfer(&self, raft_node: &RaftNode) -> bool {
-        let (last, now) = (*self.0.transfer.lock(), self.0.view.borrow().term);
-        let Some(Transfer { to, started, .. }) = last.filter(|last| last.term == now) else {
-            return false;
-        };
-        if started.elapsed() < self.stretch(self.0.times.election_max, 3) {
-            // It ignores a request that comes before the last log entry.
-            raft_node.raft.trigger().transfer_leader(to).await.ok();
-            return true;
-        }
-        let alive = self.0.view.borrow().live_voters(Liveness::Fresh, &self.0.times);
-        let later = alive.range((Bound::Excluded(to), Bound::Unbounded));
-        let next = later.chain(&alive).next().map_or(to, |(id, _)| *id);
-        tracing::warn!(to, next, "a node did not take over in time; asking the next one");
-        self.start_transfer(raft_node, next).await;
-        true
-    }
 }
 
 #[cfg(test)]

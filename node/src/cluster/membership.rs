@@ -18,21 +18,21 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::member::RaftNode;
 use super::shares::spare;
-use super::{Capabilities, Cluster};
+use super::{Capabilities, Context};
 
 /// A change of the membership.
 type Change = ChangeMembers<u64, Member>;
 
 /// Runs until it is aborted.
-pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
-    let mut tick = interval(cluster.0.times.heartbeat);
+pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
+    let mut tick = interval(context.times.heartbeat);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut leader = Leader::default();
     loop {
         tick.tick().await;
         let metrics = raft_node.raft.metrics().borrow_watched().clone();
         let change = match metrics.state {
-            ServerState::Leader => leader.next(&cluster, &raft_node, &metrics),
+            ServerState::Leader => leader.next(&context, &raft_node, &metrics),
             ServerState::Learner | ServerState::Follower | ServerState::Candidate | ServerState::Shutdown => {
                 leader = Leader::default();
                 None
@@ -44,7 +44,7 @@ pub(super) async fn run(cluster: Cluster, raft_node: Arc<RaftNode>) {
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };
             let changing = raft_node.raft.change_membership_if(change, true, [unchanged]);
             // After any error, the next step follows from the state again.
-            match timeout(cluster.0.times.operator_deadline, changing).await {
+            match timeout(context.times.operator_deadline, changing).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => tracing::info!(%error, "the membership was not changed yet"),
                 Err(_elapsed) => tracing::info!("a change of the membership takes long"),
@@ -66,18 +66,18 @@ struct Leader {
 
 impl Leader {
     /// Returns the next change, if one is possible now.
-    fn next(&mut self, cluster: &Cluster, raft_node: &RaftNode, metrics: &RaftMetrics<Types>) -> Option<Change> {
+    fn next(&mut self, context: &Context, raft_node: &RaftNode, metrics: &RaftMetrics<Types>) -> Option<Change> {
         let committed = std::mem::replace(&mut self.committed, metrics.local_committed);
         if metrics.membership_config != metrics.committed_membership_config {
             return None;
         }
         let nodes = raft_node.replica.state().nodes.clone();
         let membership = metrics.membership_config.membership();
-        let gone = self.gone(cluster, &nodes, membership);
+        let gone = self.gone(context, &nodes, membership);
         match next_step(&nodes, membership, metrics.id, &gone)? {
             Step::Change(change) => Some(change),
             Step::ReplaceVoters(voters) => {
-                let ready = check_ready(cluster, raft_node, metrics, &voters, committed);
+                let ready = check_ready(context, raft_node, metrics, &voters, committed);
                 let current: BTreeSet<u64> = membership.voter_ids().collect();
                 let change = match voters.is_subset(&current) {
                     false if mutant::active(Mutant::FourVoters) => Change::AddVoterIds(voters),
@@ -99,9 +99,9 @@ impl Leader {
 
     /// Returns the leaving nodes that no longer vote and do not respond. A node that responds gets
     /// some time to finish its requests and to store that it was removed.
-    fn gone(&mut self, cluster: &Cluster, nodes: &BTreeMap<u64, NodeRecord>, membership: &Membership) -> BTreeSet<u64> {
-        let times = &cluster.0.times;
-        let view = cluster.0.view.borrow();
+    fn gone(&mut self, context: &Context, nodes: &BTreeMap<u64, NodeRecord>, membership: &Membership) -> BTreeSet<u64> {
+        let times = &context.times;
+        let view = context.view.borrow();
         let leaving = nodes.iter().filter(|(id, node)| {
             node.status == NodeStatus::Leaving && membership.voter_ids().all(|voter| voter != **id)
         });
@@ -158,13 +158,13 @@ fn next_step(
 
 /// Checks that `voters` can replace the current voters without a loss.
 fn check_ready(
-    cluster: &Cluster,
+    context: &Context,
     raft_node: &RaftNode,
     metrics: &RaftMetrics<Types>,
     voters: &BTreeSet<u64>,
     committed: Option<LogId>,
 ) -> Result<(), String> {
-    let view = cluster.0.view.borrow();
+    let view = context.view.borrow();
     let hello = |id: &u64| view.peers.get(id)?.trusted_hello();
     let format = raft_node.replica.state().format;
     let membership = metrics.membership_config.membership();
@@ -198,8 +198,8 @@ fn check_ready(
         }
     }
     // The key of a node that does not respond is lost already.
-    let alive = |id: &u64| view.peers.get(id).filter(|peer| peer.liveness(&cluster.0.times).is_responsive());
-    let own = cluster.capabilities();
+    let alive = |id: &u64| view.peers.get(id).filter(|peer| peer.liveness(&context.times).is_responsive());
+    let own = context.capabilities.borrow().clone();
     let node = |id: u64| match id == metrics.id {
         true => Some((id, own.clone())),
         false => Some((id, Capabilities::of_trusted(alive(&id)?)?)),

@@ -2,7 +2,8 @@
 
 pub mod bootstrap;
 pub mod capabilities;
-mod hello_loop;
+mod context;
+mod gossip;
 mod join;
 mod leader_watch;
 mod leadership;
@@ -25,30 +26,31 @@ mod view_loop;
 #[expect(clippy::arithmetic_side_effects, reason = "a deadline of a test is near")]
 pub(crate) mod tests;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, future};
 
-use parking_lot::Mutex;
 use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
-use raft_store::identity::ClusterState;
 use raft_store::replica::{Clock, Replica};
 use rules::names::Address;
 use rules::state::State;
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 pub use self::bootstrap::{BootstrapError, MemberSpec};
 pub use self::capabilities::Capabilities;
+use self::context::Context;
+use self::gossip::Gossip;
+use self::leader_watch::LeaderMonitor;
+use self::leadership::Leadership;
 pub use self::leadership::TransferError;
-use self::leadership::{Asker, Transfer};
-use self::member::RaftNode;
 pub use self::outstanding::{OutstandingGrants, OutstandingReason};
+use self::requests::ForwardHandler;
 pub use self::requests::{Forwarded, KeyHolder};
 pub(crate) use self::requests::{KeyReceiver, after};
+use self::rivals::Rivals;
 pub use self::rivals::card_at;
 pub(crate) use self::rivals::proven;
 pub use self::shares::NodeShares;
@@ -56,12 +58,10 @@ pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
 pub use self::view::View;
 use crate::config::{Snapshots, Times};
-use crate::exit::{Exit, ExitError};
+use crate::exit::ExitError;
 use crate::hello::Extensions;
 pub use crate::hello::card::{Card, Claim, LastSigned};
-use crate::peers::candidate_filter::CandidateFilter;
-use crate::peers::link::Clients;
-use crate::peers::peer_table::{Liveness, PeerTable};
+use crate::peers::peer_table::Liveness;
 use crate::peers::pins::PinSet;
 use crate::peers::transport::Transport;
 
@@ -87,81 +87,56 @@ pub struct Setup {
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
+/// The components of a node. `start.rs` wires them together, and `peer_server.rs` routes peer requests to them.
 struct Inner {
-    data_dir: DataDir,
-    times: Times,
-    snapshots: Snapshots,
-    clock: Clock,
-    audit: Option<Arc<dyn AuditSink>>,
-    address: Address,
+    context: Arc<Context>,
+    gossip: Arc<Gossip>,
+    leader_monitor: Arc<LeaderMonitor>,
+    leadership: Arc<Leadership>,
+    rivals: Arc<Rivals>,
+    forward_handler: ForwardHandler,
     pins: PinSet,
-    peers: PeerTable,
-    candidate_filter: CandidateFilter,
-    clients: Clients,
-    /// Set once this node is in a cluster.
-    raft_node: OnceLock<Arc<RaftNode>>,
+    snapshots: Snapshots,
+    audit: Option<Arc<dyn AuditSink>>,
     bootstrapping: tokio::sync::Mutex<()>,
-    view: watch::Sender<View>,
-    capabilities: watch::Sender<Capabilities>,
-    key_holder: Mutex<Option<Arc<dyn KeyHolder>>>,
-    key_receiver: OnceLock<Weak<dyn KeyReceiver>>,
-    /// The extensions that other modules have published.
-    published: Mutex<Extensions>,
-    transfer: Mutex<Option<Transfer>>,
-    /// Why this node must stop.
-    exit_error: watch::Sender<Option<ExitError>>,
-    /// When this node last accepted a message of a leader, or started.
-    append_at: Mutex<Instant>,
-    /// Held while Raft handles a message of the leader.
-    appending: tokio::sync::Semaphore,
-    rivals: rivals::Rivals,
-    /// The follower through which the last requests to this leader came.
-    asker: Mutex<Option<Asker>>,
-    /// When the last request came.
-    asked_at: Mutex<Option<Instant>>,
-    /// When this node last tried to hand over to such a follower.
-    nearer_at: Mutex<Option<Instant>>,
-    /// The number of the last hello.
-    sequence: Mutex<u64>,
-    tasks: Mutex<JoinSet<()>>,
 }
 
 impl Cluster {
     /// Returns what this node knows of the cluster, as it changes.
     pub fn view(&self) -> watch::Receiver<View> {
-        self.0.view.subscribe()
+        self.0.context.view.subscribe()
     }
 
     /// Returns the replicated state, once this node is in a cluster.
     pub fn replica(&self) -> Option<&Replica> {
-        self.0.raft_node.get().map(|raft_node| &raft_node.replica)
+        self.0.context.raft_node.get().map(|raft_node| &raft_node.replica)
     }
 
     /// Returns the state after all entries of the log, and the index of the last one.
     pub(crate) fn state_with_whole_log(&self) -> Option<(State, u64)> {
-        let raft_node = self.0.raft_node.get()?;
+        let raft_node = self.0.context.raft_node.get()?;
         raft_node.reader.with_whole_log(&raft_node.log).ok()
     }
 
     /// Returns a time that is meant for a local network, plus some round trips to the farthest member.
     pub(crate) fn stretch(&self, time: Duration, trips: u32) -> Duration {
-        self.0.view.borrow().stretch(time, trips)
+        self.0.context.view.borrow().stretch(time, trips)
     }
 
     /// Returns the time limit of a request. It gets two round trips to miss a leader, two to elect the next one, and two
     /// to forward and commit.
     pub(crate) fn deadline(&self) -> Duration {
-        self.stretch(self.0.times.deadline, 6)
+        self.stretch(self.0.context.times.deadline, 6)
     }
 
     /// Returns the clock of this node, as the time since 1970.
     pub fn now(&self) -> Duration {
-        (self.0.clock)()
+        (self.0.context.clock)()
     }
 
     /// Returns the data directory.
     pub fn data_dir(&self) -> &DataDir {
-        &self.0.data_dir
+        &self.0.context.data_dir
     }
 
     /// Waits until this node knows a leader, or until `deadline`.
@@ -174,7 +149,7 @@ impl Cluster {
     /// Sets what this node can do now. Its peers get that with the next hello. If this node leads,
     /// it may transfer leadership because of it.
     pub fn set_capabilities(&self, capabilities: Capabilities) {
-        self.0.capabilities.send_if_modified(|now| {
+        self.0.context.capabilities.send_if_modified(|now| {
             let changed = *now != capabilities;
             *now = capabilities;
             changed
@@ -183,38 +158,38 @@ impl Cluster {
 
     /// Returns what this node can do now.
     pub fn capabilities(&self) -> Capabilities {
-        self.0.capabilities.borrow().clone()
+        self.0.context.capabilities.borrow().clone()
     }
 
     /// Returns the part of this node that has its keys, while it signs.
     pub fn key_holder(&self) -> Option<Arc<dyn KeyHolder>> {
-        self.0.key_holder.lock().clone()
+        self.0.forward_handler.key_holder.lock().clone()
     }
 
     /// Sets the part of this node that has its keys.
     pub fn set_key_holder(&self, key_holder: Arc<dyn KeyHolder>) {
-        self.0.key_holder.lock().replace(key_holder);
+        self.0.forward_handler.key_holder.lock().replace(key_holder);
     }
 
     /// Sets the part of this node that stores the keys which other nodes send.
     pub(crate) fn set_key_receiver(&self, receiver: Weak<dyn KeyReceiver>) {
-        self.0.key_receiver.set(receiver).ok();
+        self.0.forward_handler.key_receiver.set(receiver).ok();
     }
 
     /// Lets the followers apply a committed entry immediately, because they will be asked about it.
     pub(crate) fn announce(&self, index: u64) {
-        let urgent = &self.0.clients.urgent;
+        let urgent = &self.0.context.clients.urgent;
         urgent.send_modify(|last| *last = index.max(*last));
     }
 
     /// Updates the extensions that all later hellos carry.
     pub(crate) fn publish(&self, update: impl FnOnce(&mut Extensions)) {
-        update(&mut self.0.published.lock());
+        self.0.gossip.publish(update);
     }
 
     /// Waits until this node must stop, and returns why. It signs nothing from then on.
     pub async fn must_stop(&self) -> ExitError {
-        let mut error = self.0.exit_error.subscribe();
+        let mut error = self.0.context.exit_error.subscribe();
         let set = error.wait_for(Option::is_some).await;
         match set.ok().and_then(|error| error.clone()) {
             Some(error) => error,
@@ -233,31 +208,42 @@ impl Cluster {
 
     /// Stores that this node was removed, so that it never starts again. Returns why it stops.
     pub fn leave(&self) -> ExitError {
-        self.0.leave()
+        self.0.context.leave()
     }
 
     /// Ends this node's part in the cluster. Another process can use the data directory once all
     /// clones are gone.
     pub async fn end(&self) {
         let mut tasks = {
-            let mut tasks = self.0.tasks.lock();
+            let mut tasks = self.0.context.tasks.lock();
             std::mem::take(&mut *tasks)
         };
         tasks.shutdown().await;
-        if let Some(raft_node) = self.0.raft_node.get()
+        if let Some(raft_node) = self.0.context.raft_node.get()
             && let Err(error) = raft_node.raft.shutdown().await
         {
             tracing::warn!(%error, "Raft did not shut down properly");
         }
-        self.0.key_holder.lock().take();
-        self.0.store_last_signed();
-        self.0.data_dir.close();
+        self.0.forward_handler.key_holder.lock().take();
+        self.0.rivals.store_last_signed();
+        self.0.context.data_dir.close();
+    }
+
+    /// Records a request that came through this follower, or directly.
+    pub(crate) fn note_request(&self, follower: Option<u64>) {
+        self.0.leadership.note_request(follower);
+    }
+
+    /// Transfers leadership to the voter that can do most, and waits until another node leads. This
+    /// may be a third one, if the voter does not take over within `election_max`.
+    pub async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
+        self.0.leadership.transfer(deadline).await
     }
 
     /// Returns whether this node, with these capabilities, leaves the keys that its device has failed to another node.
     pub(crate) fn leaves_failed_keys(&self, own: &Capabilities) -> bool {
-        let view = self.0.view.borrow();
-        let mut peers = view.live_voters(Liveness::Fresh, &self.0.times);
+        let view = self.0.context.view.borrow();
+        let mut peers = view.live_voters(Liveness::Fresh, &self.0.context.times);
         peers.retain(|id, _| !view.stuck.contains_key(id));
         capabilities::leaves_failed_keys(own, &peers)
     }
@@ -266,9 +252,13 @@ impl Cluster {
     /// to a peer that can. It also counts peers that were silent for a moment: one retry in vain
     /// costs less than a final error that comes too early.
     pub(crate) fn would_transfer(&self, key: &PublicKeyHash) -> bool {
-        let mut own = self.0.own_capabilities();
+        let mut own = self.0.context.own_capabilities();
         own.can_sign.insert(*key, false);
-        capabilities::better_leader(&own, &self.0.view.borrow().live_voters(Liveness::Overdue, &self.0.times)).is_some()
+        capabilities::better_leader(
+            &own,
+            &self.0.context.view.borrow().live_voters(Liveness::Overdue, &self.0.context.times),
+        )
+        .is_some()
     }
 }
 
@@ -281,47 +271,12 @@ pub(crate) fn some<I: ExactSizeIterator + Clone>(all: I, turn: usize) -> impl It
 
 impl fmt::Debug for Cluster {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "Cluster({})", self.0.data_dir.fingerprint())
+        write!(out, "Cluster({})", self.0.context.data_dir.fingerprint())
     }
 }
 
 impl fmt::Debug for Setup {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Setup").finish_non_exhaustive()
-    }
-}
-
-impl Inner {
-    /// Returns what this node can do, to compare it with its peers.
-    fn own_capabilities(&self) -> Capabilities {
-        let view = self.view.borrow();
-        let reached_by = view.me.map(|me| view.reached_by(me));
-        Capabilities { reached_by: reached_by.unwrap_or_default(), ..self.capabilities.borrow().clone() }
-    }
-
-    fn leave(&self) -> ExitError {
-        self.retire(ClusterState::Removed);
-        let what =
-            "this node was removed from its cluster; leave it stopped, and run `quorate erase` to delete its keys";
-        ExitError::new(Exit::Identity, what)
-    }
-
-    /// Stores that this node can never return.
-    fn retire(&self, state: ClusterState) {
-        if let Err(error) = self.data_dir.retire(state) {
-            tracing::warn!(%error, "cannot store that this node must not start again");
-        }
-    }
-
-    /// Makes this node stop. The first error counts.
-    fn stop(&self, error: ExitError) {
-        self.exit_error.send_if_modified(|now| {
-            let first = now.is_none();
-            if first {
-                tracing::error!(exit_code = error.exit.code(), "this node stops: {error}");
-                *now = Some(error);
-            }
-            first
-        });
     }
 }

@@ -57,7 +57,7 @@ impl Cluster {
     }
 
     fn outstanding_now(&self, index: u64) -> OutstandingGrants {
-        let view = self.0.view.borrow().clone();
+        let view = self.0.context.view.borrow().clone();
         let Some(replica) = self.replica() else {
             return OutstandingGrants { waiting: BTreeMap::from([(0, OutstandingReason::NotHeard)]) };
         };

@@ -2,7 +2,6 @@
 
 use std::future::pending;
 use std::net::IpAddr;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
@@ -14,15 +13,13 @@ use raft_store::hello::Boot;
 use raft_store::types::{LeaderId, Types};
 use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
-use tokio::sync::SemaphorePermit;
-use tokio::time::{Instant, timeout};
 
 use super::Inner;
 use super::join;
 use super::member::RaftNode;
 use super::requests::ForwardedRequest;
 use crate::peers::link::split_snapshot;
-use crate::peers::peer_table::{Leadership, NumberedHello};
+use crate::peers::peer_table::{LeaderPosition, NumberedHello};
 use crate::peers::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 use crate::peers::trust::PeerTrust;
 
@@ -51,7 +48,7 @@ impl PeerService for Weak<Inner> {
             }
             let node = running(&node)?;
             let body = node.handle_request(peer, request).await?;
-            let boot = node.data_dir.boot();
+            let boot = node.context.data_dir.boot();
             Ok(PeerMessage { boot, body })
         })
     }
@@ -64,25 +61,18 @@ impl PeerService for Weak<Inner> {
         let node = running(self);
         Box::pin(async move {
             let node = node?;
-            let body = node.answer_stranger(stranger, request).await?;
-            let boot = node.data_dir.boot();
+            let body = node.rivals.answer_stranger(stranger, request).await?;
+            let boot = node.context.data_dir.boot();
             Ok(PeerMessage { boot, body })
         })
     }
 }
 
 impl Inner {
-    /// Returns the Raft node, once this node is in a cluster.
-    pub(super) fn joined(&self) -> Result<&RaftNode, CallError> {
-        let text = "this node is in no cluster yet; run `quorate cluster bootstrap`";
-        let raft_node = self.raft_node.get().map(Arc::as_ref);
-        raft_node.ok_or_else(|| not_handled(text))
-    }
-
     /// Checks that the sender is trusted. Anyone with a pinned key may send a hello, or ask to join.
     fn check_sender(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<&RaftNode, CallError> {
-        let raft_node = self.joined()?;
-        if self.is_stopping() {
+        let raft_node = self.context.joined()?;
+        if self.rivals.is_stopping() {
             return Err(not_handled("this node has an order to stop"));
         }
         if matches!(kind, RequestKind::Hello | RequestKind::Join) {
@@ -92,12 +82,12 @@ impl Inner {
             let text = format!("node {} was removed from the cluster", peer.id);
             return Err(CallError::NotHandled(text));
         }
-        if let Some(reason) = self.peers.untrusted_because(peer.id, boot) {
+        if let Some(reason) = self.context.peers.untrusted_because(peer.id, boot) {
             return Err(CallError::NotHandled(reason));
         }
         // Otherwise, a message of a leader could replace the old vote on a restored disk. That vote may
         // be all that shows the other nodes that the disk is old.
-        match self.peers.trusts_this_node(peer.id) {
+        match self.context.peers.trusts_this_node(peer.id) {
             true => Ok(raft_node),
             false => Err(not_handled("this node does not know yet whether it is trusted")),
         }
@@ -111,13 +101,13 @@ impl Inner {
             RequestKind::Hello => {
                 let numbered: NumberedHello = codec::decode(&body).map_err(not_handled)?;
                 let received = numbered.decode();
-                let trust = self.receive_hello(raft_node, peer, &received);
+                let trust = self.gossip.receive_hello(raft_node, peer, &received);
                 // It rejects messages until it knows that it is trusted, so it may have missed the first one.
-                let is_news = |it: Leadership| received.hello.vote != Some(it.vote);
+                let is_news = |leader: LeaderPosition| received.hello.vote != Some(leader.vote);
                 if trust == PeerTrust::Trusted && raft_node.leadership().is_some_and(is_news) {
                     raft_node.welcome(peer.id).await;
                 }
-                let hello = self.next_hello(raft_node);
+                let hello = self.gossip.next_hello(raft_node);
                 codec::encode(&HelloReply { trust, hello }).map_err(not_handled)
             }
             // Tells a node that an operator has added to which cluster it belongs.
@@ -128,7 +118,7 @@ impl Inner {
             RequestKind::Snapshot => self.install_snapshot(raft_node, peer, &body).await,
             RequestKind::Forward => {
                 let request: ForwardedRequest = codec::decode(&body).map_err(not_handled)?;
-                self.handle_forwarded(request, peer.id).await
+                self.forward_handler.handle(&raft_node.replica, request, peer.id).await
             }
         }
     }
@@ -137,21 +127,15 @@ impl Inner {
         let request: Request = codec::decode_form(body).map_err(not_handled)?;
         check_same_sender(peer, request.sender())?;
         if let Request::Vote(r) | Request::PreVote(r) = &request {
-            // A node that has just started must not wait for its next tick to vote.
-            let (others, own) = (raft_node.other_voters(), raft_node.log.durable().last);
-            self.candidate_filter.update(others, own);
-            let checked = self.candidate_filter.check(r.last_log_id);
-            checked.map_err(not_handled)?;
+            self.leader_monitor.check_candidate(raft_node, r.last_log_id)?;
         }
         let raft = &raft_node.raft;
         let response = match request {
             Request::Append(r) => {
-                let _turn = self.turn_to_append().await?;
+                let _turn = self.leader_monitor.turn_to_append().await?;
                 let appended = raft.append_entries(r).await.map_err(not_handled)?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
-                    *self.append_at.lock() = Instant::now();
-                    // The leader has listened for other clusters, or led before this node started.
-                    raft_node.may_lead.store(true, Ordering::Relaxed);
+                    self.leader_monitor.record_append(raft_node);
                 }
                 Response::Append(appended)
             }
@@ -163,7 +147,7 @@ impl Inner {
                 }
                 Response::Vote(vote)
             }
-            Request::PreVote(r) => Response::Vote(self.pre_vote(raft_node, r).await?),
+            Request::PreVote(r) => Response::Vote(self.leader_monitor.pre_vote(raft_node, r).await?),
             Request::TransferLeader(r) => {
                 raft.handle_transfer_leader(r).await.map(Response::TransferLeader).map_err(not_handled)?
             }
@@ -174,14 +158,6 @@ impl Inner {
         codec::encode_form(&response).map_err(not_handled)
     }
 
-    /// Lets one message of the leader pass at a time. Openraft stops if it has to note the end of the log for one
-    /// message after it has begun to write the entries of the next one.
-    async fn turn_to_append(&self) -> Result<SemaphorePermit<'_>, CallError> {
-        // While the disk hangs, those that wait must not fill the connection.
-        let turn = timeout(self.times.patience(), self.appending.acquire()).await;
-        turn.map_err(|_elapsed| not_handled("its disk hangs"))?.map_err(not_handled)
-    }
-
     async fn install_snapshot(&self, raft_node: &RaftNode, peer: Peer, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let (request, data) = split_snapshot(body).ok_or_else(|| not_handled("truncated snapshot"))?;
         let request: Request = codec::decode_form(request).map_err(not_handled)?;
@@ -189,7 +165,7 @@ impl Inner {
         let Request::Snapshot { vote, meta, .. } = request else {
             return Err(not_handled("this request is for snapshots only"));
         };
-        let _turn = self.turn_to_append().await?;
+        let _turn = self.leader_monitor.turn_to_append().await?;
         // It also stops if it installs a snapshot that ends before its log does. It skips one whose entries are committed.
         let last = meta.last_log_id;
         if raft_node.log.durable().last > last {

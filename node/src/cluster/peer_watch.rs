@@ -16,7 +16,7 @@ use raft_store::runtime::within;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Inner;
+use super::Context;
 use crate::peers::transport::{CallError, RequestKind};
 
 /// How long the request stays open before it is sent again.
@@ -27,8 +27,8 @@ const PORT_CHECKS: usize = 25;
 const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Watches the boot of each member that has answered a hello. Runs until it is aborted.
-pub(super) async fn run(inner: Arc<Inner>) {
-    let mut view = inner.view.subscribe();
+pub(super) async fn run(context: Arc<Context>) {
+    let mut view = context.view.subscribe();
     let mut tasks = JoinSet::new();
     let mut watched = BTreeMap::<u64, (Boot, AbortHandle)>::new();
     loop {
@@ -42,7 +42,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
         old.for_each(|(_, (_, task))| task.abort());
         while tasks.try_join_next().is_some() {}
         for (id, boot) in boots {
-            let start = || (boot, tasks.spawn(within(watch(Arc::clone(&inner), id, boot))));
+            let start = || (boot, tasks.spawn(within(watch(Arc::clone(&context), id, boot))));
             watched.entry(id).or_insert_with(start);
         }
         if view.changed().await.is_err() {
@@ -51,34 +51,32 @@ pub(super) async fn run(inner: Arc<Inner>) {
     }
 }
 
-async fn watch(inner: Arc<Inner>, peer: u64, boot: Boot) {
+async fn watch(context: Arc<Context>, peer: u64, boot: Boot) {
     loop {
         let since = Instant::now();
-        if inner.has_ended(peer).await {
-            inner.peers.record_end(peer, boot);
+        if has_ended(&context, peer).await {
+            context.peers.record_end(peer, boot);
         }
-        sleep(inner.times.heartbeat.saturating_sub(since.elapsed())).await;
+        sleep(context.times.heartbeat.saturating_sub(since.elapsed())).await;
     }
 }
 
-impl Inner {
-    /// Waits until the process of a peer has ended. Returns false if that is not certain.
-    async fn has_ended(&self, peer: u64) -> bool {
-        let Some(member) = self.view.borrow().members.get(&peer).cloned() else {
-            return false;
-        };
-        let (clients, since) = (&self.clients, Instant::now());
-        let watched = clients.call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX).await;
-        if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
-            return false;
-        }
-        for _ in 0..PORT_CHECKS {
-            let refused = clients.is_refused(peer, &member);
-            match timeout(self.times.patience(), refused).await {
-                Ok(false) => sleep(PORT_CHECK_INTERVAL).await,
-                refused => return refused.is_ok(),
-            }
-        }
-        false
+/// Waits until the process of a peer has ended. Returns false if that is not certain.
+async fn has_ended(context: &Context, peer: u64) -> bool {
+    let Some(member) = context.view.borrow().members.get(&peer).cloned() else {
+        return false;
+    };
+    let (clients, since) = (&context.clients, Instant::now());
+    let watched = clients.call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX).await;
+    if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
+        return false;
     }
+    for _ in 0..PORT_CHECKS {
+        let refused = clients.is_refused(peer, &member);
+        match timeout(context.times.patience(), refused).await {
+            Ok(false) => sleep(PORT_CHECK_INTERVAL).await,
+            refused => return refused.is_ok(),
+        }
+    }
+    false
 }

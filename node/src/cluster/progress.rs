@@ -16,7 +16,7 @@ use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;
-use super::{Inner, View};
+use super::{Context, View};
 use crate::config::Times;
 use status::Stuck;
 
@@ -115,10 +115,10 @@ fn follow_hellos(view: &mut View) {
 }
 
 /// Gives the nodes of an idle cluster something to store. Runs until it is aborted.
-pub(super) async fn keep_busy(inner: Arc<Inner>, raft_node: Arc<RaftNode>) {
+pub(super) async fn keep_busy(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     // Together with the limit of a goal, less than the five seconds that the manual promises.
-    let idle_max = inner.times.election_max.saturating_mul(3);
-    let mut view = inner.view.subscribe();
+    let idle_max = context.times.election_max.saturating_mul(3);
+    let mut view = context.view.subscribe();
     loop {
         let last = view.borrow().last_log;
         let grown = view.wait_for(|view| view.last_log != last);

@@ -1,12 +1,13 @@
 //! Requests that one node sends to another, mostly a follower to the leader. The other node handles
 //! the request itself and never forwards it again.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use raft_store::codec::{self, CodecError};
-use raft_store::replica::{CommitError, Committed};
+use raft_store::replica::{CommitError, Committed, Replica};
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use tezos::printed::line;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::member::RaftNode;
-use super::{Cluster, Inner, NodeShares, View};
+use super::{Cluster, NodeShares, View};
 use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
@@ -156,14 +157,14 @@ impl Cluster {
                 // Nothing was proposed, so the next leader may be asked.
                 Err(CommitError::NotLeader { .. }) if Instant::now() < deadline => {
                     let moved = |view: &View| view.leader.is_some_and(|now| now != leader);
-                    let pause = after(self.0.times.heartbeat).min(deadline);
+                    let pause = after(self.0.context.times.heartbeat).min(deadline);
                     timeout_at(pause, view.wait_for(moved)).await.ok();
                 }
                 // A new cluster agrees on the newest format as soon as all its nodes know each other.
                 Ok(Committed { outcome: ApplyOutcome::Refused(Refusal::FormatNotAgreed { .. }), .. })
                     if Instant::now() < deadline =>
                 {
-                    sleep(self.0.times.heartbeat).await
+                    sleep(self.0.context.times.heartbeat).await
                 }
                 Ok(committed) => {
                     let index = committed.entry.index;
@@ -198,7 +199,7 @@ impl Cluster {
 
     async fn raft_node_and_leader(&self, deadline: Instant) -> Result<(&RaftNode, u64), CommitError> {
         let leader = self.wait_for_leader(deadline).await;
-        let raft_node = self.0.joined().ok().zip(leader);
+        let raft_node = self.0.context.joined().ok().zip(leader);
         raft_node.ok_or(CommitError::NotLeader { leader: None })
     }
 
@@ -210,7 +211,7 @@ impl Cluster {
         remaining: Duration,
     ) -> Result<T, CallError> {
         let not_handled = |reason: &str| CallError::NotHandled(reason.to_owned());
-        let raft_node = self.0.joined()?;
+        let raft_node = self.0.context.joined()?;
         if to == raft_node.binding.me {
             return Err(not_handled("a node does not forward to itself"));
         }
@@ -218,16 +219,27 @@ impl Cluster {
         let member = members.get(&to).ok_or_else(|| not_handled("no such member"))?;
         let request = ForwardedRequest { remaining, action };
         let body = codec::encode(&request).map_err(|error| not_handled(&error.to_string()))?;
-        let clients = &self.0.clients;
+        let clients = &self.0.context.clients;
         let response = clients.call_trusted(to, member, RequestKind::Forward, body, remaining).await?;
         codec::decode(&response).map_err(|error| CallError::Unknown(error.to_string()))
     }
 }
 
-impl Inner {
+/// Serves forwarded requests, using the parts of the node that register here as they start.
+#[derive(Default)]
+pub(super) struct ForwardHandler {
+    pub(super) key_holder: Mutex<Option<Arc<dyn KeyHolder>>>,
+    pub(super) key_receiver: OnceLock<Weak<dyn KeyReceiver>>,
+}
+
+impl ForwardHandler {
     /// Handles a request that node `from` forwarded, and returns the encoded response.
-    pub(super) async fn handle_forwarded(&self, request: ForwardedRequest, from: u64) -> Result<Vec<u8>, CallError> {
-        let replica = &self.joined()?.replica;
+    pub(super) async fn handle(
+        &self,
+        replica: &Replica,
+        request: ForwardedRequest,
+        from: u64,
+    ) -> Result<Vec<u8>, CallError> {
         let remaining = request.remaining.min(REMAINING_MAX);
         let deadline = after(remaining);
         let keys = || {

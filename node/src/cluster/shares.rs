@@ -59,7 +59,7 @@ impl Cluster {
     pub(crate) async fn shares_of_peers(&self, delete_old: bool) -> BTreeMap<u64, Result<NodeShares, String>> {
         let peers: Vec<u64> = self.view().borrow().peers.keys().copied().collect();
         let within = match delete_old {
-            true => self.0.times.operator_deadline,
+            true => self.0.context.times.operator_deadline,
             false => WITHIN,
         };
         let asked = peers.into_iter().map(|id| async move {
@@ -93,7 +93,7 @@ impl Cluster {
         if ids.is_empty() {
             return own;
         }
-        let (deleting, timeout) = (Arc::clone(keyring), self.0.times.operator_deadline.div_f32(2.0));
+        let (deleting, timeout) = (Arc::clone(keyring), self.0.context.times.operator_deadline.div_f32(2.0));
         let deleted = spawn_blocking(move || deleting.delete_shares(&ids, timeout)).await;
         own.error = match deleted {
             Ok(deleted) => deleted.err().map(|error| error.what),

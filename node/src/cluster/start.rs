@@ -9,18 +9,17 @@ use parking_lot::Mutex;
 use raft_store::audit::Auditor;
 use raft_store::identity::{ClusterBinding, ClusterState};
 use raft_store::replica::{Clock, Replica};
-use raft_store::runtime::within;
 use raft_store::state_machine::{Raft, StateMachine, run_blocking};
 use rules::mutant::{self, Mutant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
-    BootstrapError, Capabilities, Cluster, Inner, Setup, View, hello_loop, join, leader_watch, leadership, membership,
-    peer_watch, progress, raft_config, rivals, view_loop,
+    BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor, Leadership, Rivals,
+    Setup, View, gossip, join, leader_watch, leadership, membership, peer_watch, progress, raft_config, rivals,
+    view_loop,
 };
 use crate::config::{DISTANCE_MAX, Times, stretch};
 use crate::exit::{Exit, ExitError};
@@ -55,49 +54,50 @@ impl Cluster {
             urgent: watch::Sender::default(),
         };
         let pins = PinSet::new(pins::Pins::new());
-        let inner = Arc::new(Inner {
-            candidate_filter: CandidateFilter::new(peers.clone(), listening_time(&times)),
-            clients,
-            rivals: rivals::Rivals::new(&data_dir),
+        let candidate_filter = CandidateFilter::new(peers.clone(), listening_time(&times));
+        let context = Arc::new(Context {
             data_dir,
             times,
-            snapshots,
             clock,
-            audit,
             address,
-            pins: pins.clone(),
             peers,
+            clients,
             raft_node: OnceLock::new(),
-            bootstrapping: tokio::sync::Mutex::default(),
             view: watch::Sender::new(View::default()),
             capabilities: watch::Sender::new(Capabilities::default()),
-            key_holder: Mutex::default(),
-            key_receiver: OnceLock::new(),
-            published: Mutex::default(),
-            transfer: Mutex::default(),
             exit_error: watch::Sender::new(None),
-            append_at: Mutex::new(Instant::now()),
-            appending: tokio::sync::Semaphore::new(1),
-            asker: Mutex::default(),
-            asked_at: Mutex::default(),
-            nearer_at: Mutex::default(),
-            sequence: Mutex::default(),
             tasks: Mutex::new(JoinSet::new()),
         });
+
+        let leader_monitor = Arc::new(LeaderMonitor::new(Arc::clone(&context), candidate_filter));
+        let rivals = Arc::new(Rivals::new(Arc::clone(&context), Arc::clone(&leader_monitor)));
+        let inner = Arc::new(Inner {
+            gossip: Arc::new(Gossip::new(Arc::clone(&context), Arc::clone(&rivals))),
+            leadership: Arc::new(Leadership::new(Arc::clone(&context))),
+            context,
+            leader_monitor,
+            rivals,
+            forward_handler: ForwardHandler::default(),
+            pins: pins.clone(),
+            snapshots,
+            audit,
+            bootstrapping: tokio::sync::Mutex::default(),
+        });
+
         let served = transport.serve(pins, Arc::new(Arc::downgrade(&inner)));
         let served = served.map_err(|error| {
             let error = describe(error.as_ref());
             let what = format!("this node's key cannot be used for TLS: {error}");
             ExitError::new(Exit::Damaged, what)
         })?;
-        inner.spawn(served);
+        inner.context.spawn(served);
         let cluster = Self(inner);
-        match cluster.0.data_dir.cluster() {
+        match cluster.0.context.data_dir.cluster() {
             ClusterState::Bound(binding) => {
                 let _one_at_a_time = cluster.0.bootstrapping.lock().await;
                 cluster.join(binding).await?;
             }
-            ClusterState::Joining(members) => cluster.0.spawn(join::run(cluster.clone(), members)),
+            ClusterState::Joining(members) => cluster.0.context.spawn(join::run(cluster.clone(), members)),
             ClusterState::None | ClusterState::Removed | ClusterState::Outdated => {}
         }
         Ok(cluster)
@@ -108,12 +108,12 @@ impl Cluster {
     /// bound accepts no other members.
     pub async fn bootstrap(&self, members: &[MemberSpec]) -> Result<Bootstrapped, ExitError> {
         let _one_at_a_time = self.0.bootstrapping.lock().await;
-        if let ClusterState::Joining(_) = self.0.data_dir.cluster() {
+        if let ClusterState::Joining(_) = self.0.context.data_dir.cluster() {
             return Err(BootstrapError::Joining.into());
         }
-        let binding = binding(members, self.0.data_dir.fingerprint())?;
-        run_blocking(|| self.0.data_dir.bind(binding.clone()))?;
-        if self.0.raft_node.get().is_none() {
+        let binding = binding(members, self.0.context.data_dir.fingerprint())?;
+        run_blocking(|| self.0.context.data_dir.bind(binding.clone()))?;
+        if self.0.context.raft_node.get().is_none() {
             self.join(binding.clone()).await?;
         }
         let initialized = self.initialize(&binding).await?;
@@ -122,7 +122,7 @@ impl Cluster {
 
     async fn initialize(&self, binding: &ClusterBinding) -> Result<bool, ExitError> {
         let is_first = binding.members.keys().next() == Some(&binding.me);
-        let Some(raft_node) = self.0.raft_node.get().filter(|_| is_first) else {
+        let Some(raft_node) = self.0.context.raft_node.get().filter(|_| is_first) else {
             return Ok(false);
         };
         match raft_node.raft.initialize(binding.members.clone()).await {
@@ -139,16 +139,17 @@ impl Cluster {
     /// Opens the store and starts Raft. Called once, while `bootstrapping` is locked.
     pub(super) async fn join(&self, binding: ClusterBinding) -> Result<(), ExitError> {
         let inner = &self.0;
-        let config = raft_config::create(&inner.times, inner.snapshots);
+        let context = &inner.context;
+        let config = raft_config::create(&context.times, inner.snapshots);
         let config = config.map_err(|error| {
             let what = format!("the times in the configuration do not fit together: {error}");
             ExitError::new(Exit::Config, what)
         })?;
         // With this, the records have every node's current address, even when they are read from a stopped node's disk.
-        inner.data_dir.peer_records().set_address(binding.me, &inner.address);
+        context.data_dir.peer_records().set_address(binding.me, &context.address);
         let auditor = Auditor::new(binding.me, inner.audit.clone());
         let (log, machine) = run_blocking(|| {
-            let log = inner.data_dir.open_store(&auditor)?;
+            let log = context.data_dir.open_store(&auditor)?;
             let machine =
                 StateMachine::open(log.clone()).map_err(|error| view_loop::storage_error(error.to_string()))?;
             Ok::<_, ExitError>((log, machine.with_auditor(auditor.clone())))
@@ -156,12 +157,12 @@ impl Cluster {
         let reader = machine.reader();
         let whole = reader.with_whole_log(&log);
         let at_start = whole.map_err(|error| view_loop::storage_error(error.to_string()))?;
-        let network = Links(inner.clients.clone(), log.clone());
+        let network = Links(context.clients.clone(), log.clone());
         let raft = Raft::new(binding.me, config, network, log.clone(), machine).await.map_err(|fatal| {
             let stopped = || ExitError::new(Exit::Damaged, "Raft did not start");
             view_loop::exit_error(&fatal).unwrap_or_else(stopped)
         })?;
-        let clock = Clock::clone(&inner.clock);
+        let clock = Clock::clone(&context.clock);
         let replica = Replica::new(raft.clone(), reader.clone(), auditor, clock);
         // Another cluster can have only the keys that are enabled here.
         let listens = at_start.0.keys.values().any(|key| key.enabled) && !mutant::active(Mutant::NoWaitAtStart);
@@ -177,32 +178,37 @@ impl Cluster {
         });
         self.check_own_key(&raft_node)?;
         inner.pins.replace(raft_node.pins());
-        inner.view.send_replace(inner.current_view(&raft_node));
-        if inner.raft_node.set(Arc::clone(&raft_node)).is_err() {
+        context.view.send_replace(view_loop::current_view(context, &raft_node));
+        if context.raft_node.set(Arc::clone(&raft_node)).is_err() {
             return Ok(()); // impossible: `bootstrapping` is locked
         }
-        inner.spawn(view_loop::run(Arc::clone(inner), Arc::clone(&raft_node)));
-        inner.spawn(hello_loop::run(Arc::clone(inner), Arc::clone(&raft_node)));
-        inner.spawn(leadership::run(self.clone(), Arc::clone(&raft_node)));
-        inner.spawn(leader_watch::run(Arc::clone(inner), Arc::clone(&raft_node)));
-        inner.spawn(leader_watch::beat(Arc::clone(inner), Arc::clone(&raft_node)));
-        inner.spawn(progress::keep_busy(Arc::clone(inner), Arc::clone(&raft_node)));
-        inner.spawn(peer_watch::run(Arc::clone(inner)));
-        inner.spawn(rivals::run(self.clone()));
-        inner.spawn(rivals::keep(Arc::clone(inner)));
-        inner.spawn(membership::run(self.clone(), raft_node));
+
+        context.spawn(view_loop::run(Arc::clone(context), inner.pins.clone(), Arc::clone(&raft_node)));
+        context.spawn(gossip::run(Arc::clone(&inner.gossip), Arc::clone(&raft_node)));
+        context.spawn(leadership::run(
+            Arc::clone(&inner.leadership),
+            Arc::clone(&inner.leader_monitor),
+            Arc::clone(&raft_node),
+        ));
+        context.spawn(leader_watch::run(Arc::clone(&inner.leader_monitor), Arc::clone(&raft_node)));
+        context.spawn(leader_watch::beat(Arc::clone(context), Arc::clone(&raft_node)));
+        context.spawn(progress::keep_busy(Arc::clone(context), Arc::clone(&raft_node)));
+        context.spawn(peer_watch::run(Arc::clone(context)));
+        context.spawn(rivals::run(self.clone()));
+        context.spawn(rivals::keep(Arc::clone(&inner.rivals)));
+        context.spawn(membership::run(Arc::clone(context), raft_node));
         Ok(())
     }
 
     /// Checks that this node's id has not been given to another node since it was bound.
     fn check_own_key(&self, raft_node: &RaftNode) -> Result<(), ExitError> {
-        let (me, own) = (raft_node.binding.me, self.0.data_dir.fingerprint());
+        let (me, own) = (raft_node.binding.me, self.0.context.data_dir.fingerprint());
         match raft_node.members().get(&me) {
             Some(member) if member.fingerprint != own => {
                 let what = format!(
                     "node {me} of this cluster has the key {}, but {} has {own}",
                     member.fingerprint,
-                    self.0.data_dir.path().display()
+                    self.0.context.data_dir.path().display()
                 );
                 Err(ExitError::new(Exit::Identity, what))
             }
@@ -216,13 +222,5 @@ fn listening_time(times: &Times) -> Duration {
     match mutant::active(Mutant::ListensTooShort) {
         true => times.peer_timeout(),
         false => stretch(times.peer_timeout(), 2, DISTANCE_MAX),
-    }
-}
-
-impl Inner {
-    /// Runs a task until this node's part in the cluster ends.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = self.tasks.lock();
-        tasks.spawn(within(task));
     }
 }

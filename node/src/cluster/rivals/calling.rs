@@ -20,9 +20,9 @@ use rules::state::NodeStatus;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::MEETING_TIME;
+use super::{MEETING_TIME, Rivals};
 use crate::cluster::peer_server::not_handled;
-use crate::cluster::{Cluster, Inner, after};
+use crate::cluster::{Cluster, after};
 use crate::hello::card::{Card, Claim, NODES_MAX};
 use crate::peers::tls_transport;
 use crate::peers::transport::{CallError, PeerMessage, PeerRequest, RequestKind};
@@ -38,8 +38,8 @@ pub(in crate::cluster) async fn run(cluster: Cluster) {
 }
 
 async fn call_all(cluster: &Cluster) {
-    let inner = &cluster.0;
-    let mut tick = interval(inner.times.hello_interval);
+    let rivals = &cluster.0.rivals;
+    let mut tick = interval(rivals.context.times.hello_interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut tasks, mut seen) = (JoinSet::new(), BTreeMap::new());
     let mut has_logged_removal = false;
@@ -48,10 +48,10 @@ async fn call_all(cluster: &Cluster) {
         tick.tick().await;
         while tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut calls);
-        for address in inner.addresses() {
+        for address in rivals.addresses() {
             let call = before
                 .remove(&address)
-                .unwrap_or_else(|| tasks.spawn(within(Arc::clone(inner).keep_calling(address.clone()))));
+                .unwrap_or_else(|| tasks.spawn(within(Arc::clone(rivals).keep_calling(address.clone()))));
             calls.insert(address, call);
         }
         before.values().for_each(AbortHandle::abort);
@@ -67,13 +67,13 @@ async fn call_all(cluster: &Cluster) {
 
 /// Commits what stopped nodes have handed over, and the orders for lost clusters.
 async fn commit(cluster: &Cluster) {
-    let inner = &cluster.0;
-    let mut tick = interval(inner.times.heartbeat);
+    let rivals = &cluster.0.rivals;
+    let mut tick = interval(rivals.context.times.heartbeat);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let mut commands: Vec<_> = inner.with_cards(|side, _| {
-            let cards = inner.own_cards(side).into_iter();
+        let mut commands: Vec<_> = rivals.with_cards(|side, _| {
+            let cards = rivals.own_cards(side).into_iter();
             cards.filter_map(|met| side.handover(met.sender, &met.card)).collect()
         });
         commands.extend(cluster.sign_order().await);
@@ -92,14 +92,14 @@ async fn commit(cluster: &Cluster) {
 impl Cluster {
     /// Has a key sign the order for a lost cluster, if this node leads and one is missing.
     async fn sign_order(&self) -> Option<OperatorCommand> {
-        let signer = self.key_holder().filter(|_| self.0.view.borrow().is_leader)?;
+        let signer = self.key_holder().filter(|_| self.0.context.view.borrow().is_leader)?;
         if self.replica()?.state().lost_clusters.is_empty() {
             return None;
         }
         // A share signs only what the baker asks for, and a device only messages of Tezos.
         let own = self.capabilities();
         let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key) && !own.device_keys.contains_key(key));
-        let request = self.0.with_side(|side| {
+        let request = self.0.rivals.with_side(|side| {
             let mut open = side.lost_clusters().filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
             open.find_map(|(cluster, lost)| {
                 let key = *keys.clone().find(|key| !lost.orders.contains_key(key))?;
@@ -116,16 +116,16 @@ impl Cluster {
     }
 }
 
-impl Inner {
+impl Rivals {
     /// Returns the addresses to call.
     fn addresses(&self) -> BTreeSet<Address> {
-        let (members, answering) = (self.view.borrow().members.clone(), self.peers.addresses());
-        let (mut all, mut taken) = (BTreeSet::new(), BTreeSet::from([self.address.clone()]));
+        let (members, answering) = (self.context.view.borrow().members.clone(), self.context.peers.addresses());
+        let (mut all, mut taken) = (BTreeSet::new(), BTreeSet::from([self.context.address.clone()]));
         let retired = self.with_side(|side| {
             for (id, member) in members.iter().filter(|(_, it)| it.fingerprint != side.me) {
                 match answering.get(id).filter(|_| side.trusted.contains(&member.fingerprint)) {
                     Some(address) => drop(taken.insert(address.clone())),
-                    None => all.extend(self.peers.possible_addresses(*id, member)),
+                    None => all.extend(self.context.peers.possible_addresses(*id, member)),
                 }
             }
             let lost = side
@@ -139,12 +139,12 @@ impl Inner {
                 .nodes
                 .iter()
                 .filter(|(_, node)| node.status == NodeStatus::Removed)
-                .map(|(id, node)| self.data_dir.peer_records().present(*id, &node.member));
+                .map(|(id, node)| self.context.data_dir.peer_records().present(*id, &node.member));
             let stopped = stopped.iter().map(|node| node.member.clone());
             removed.chain(stopped).collect::<Vec<_>>()
         });
         if !mutant::active(Mutant::StoppedNodesNotCalled) {
-            let mut memory = self.rivals.memory.lock();
+            let mut memory = self.memory.lock();
             let called = retired.into_iter().filter(|node| memory.is_called(node));
             all.extend(called.map(|node| node.address));
         }
@@ -153,23 +153,28 @@ impl Inner {
 
     /// Returns a card that only names the cluster and its members.
     pub(super) fn bare_card(&self) -> Card {
-        let view = self.view.borrow();
-        let records = self.data_dir.peer_records();
+        let view = self.context.view.borrow();
+        let records = self.context.data_dir.peer_records();
         let members = view.members.iter().map(|(id, member)| (*id, records.present(*id, member)));
-        Card { cluster: view.cluster, address: self.address.clone(), members: members.collect(), ..Card::default() }
+        Card {
+            cluster: view.cluster,
+            address: self.context.address.clone(),
+            members: members.collect(),
+            ..Card::default()
+        }
     }
 
     /// Returns the card of this node. One that is stopping has it only after it has stopped.
     pub(super) async fn card(&self) -> Card {
-        if self.rivals.order.get().is_some() {
-            let mut last = self.rivals.last_card.subscribe();
+        if self.order.get().is_some() {
+            let mut last = self.last_card.subscribe();
             let last = last.wait_for(Option::is_some).await;
             return last.ok().and_then(|card| card.clone()).unwrap_or_default();
         }
         let mut card = self.bare_card();
         {
-            let view = self.view.borrow();
-            let reached = view.responding_voters(&self.times);
+            let view = self.context.view.borrow();
+            let reached = view.responding_voters(&self.context.times);
             card.majority.extend(reached.filter_map(|id| Some(view.members.get(&id)?.fingerprint)));
             if card.majority.len().saturating_mul(2) <= view.voters.len() {
                 card.majority.clear();
@@ -180,7 +185,7 @@ impl Inner {
             card.orders = orders.take(NODES_MAX).collect();
             card.claims = Claim::all(side.state);
         });
-        self.rivals.memory.lock().add_to(&mut card.claims);
+        self.memory.lock().add_to(&mut card.claims);
         card
     }
 
@@ -191,7 +196,7 @@ impl Inner {
                 let mut nodes = side.lost_clusters().flat_map(|(_, lost)| lost.missing());
                 nodes.find(|(_, node)| node.address == address).map(|(_, node)| node.fingerprint)
             });
-            let pause = missing.map_or(CALL_INTERVAL, |_| self.times.hello_interval);
+            let pause = missing.map_or(CALL_INTERVAL, |_| self.context.times.hello_interval);
             tokio::join!(self.exchange_cards(&address, missing), sleep(pause));
         }
     }
@@ -227,7 +232,7 @@ impl Inner {
         kind: RequestKind,
         body: Vec<u8>,
     ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
-        let (boot, transport) = (self.data_dir.boot(), &self.clients.transport);
+        let (boot, transport) = (self.context.data_dir.boot(), &self.context.clients.transport);
         let message = PeerMessage { boot, body };
         let request = PeerRequest { kind, message };
         transport.call_stranger(address, request, MEETING_TIME).await

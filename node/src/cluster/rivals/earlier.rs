@@ -8,8 +8,8 @@ use rules::member::Fingerprint;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash};
 
+use super::Rivals;
 use super::rule::Side;
-use crate::cluster::Inner;
 use crate::cluster::peer_server::not_handled;
 use crate::hello::card::{Card, Claim};
 use crate::peers::transport::{CallError, RequestKind};
@@ -37,7 +37,7 @@ impl Message {
     }
 }
 
-impl Inner {
+impl Rivals {
     /// Sends the message to a node that has refused a card, and returns what its card would say.
     pub(super) async fn call_earlier(&self, address: &str, key: Fingerprint) -> Option<Card> {
         let lost = self.with_side(|side| side.lost(key).map(|(id, _)| id));

@@ -12,7 +12,8 @@ use rules::member::Member;
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, Inner, some};
+use super::Rivals;
+use crate::cluster::{Cluster, some};
 use crate::hello::card::{Claim, LastSigned};
 use crate::hello::{Noted, SigningHistory};
 
@@ -101,12 +102,12 @@ impl SigningHistory {
 }
 
 /// Writes the file once a minute, and after the first signature of an era. Runs until it is aborted.
-pub(in crate::cluster) async fn keep(inner: Arc<Inner>) {
-    let memory = &inner.rivals.memory;
+pub(in crate::cluster) async fn keep(rivals: Arc<Rivals>) {
+    let memory = &rivals.memory;
     let (mut written, mut minute) = (memory.lock().file(), Instant::now());
     let mut has_failed = false;
     loop {
-        sleep(inner.times.hello_interval).await;
+        sleep(rivals.context.times.hello_interval).await;
         let is_due = minute.elapsed() >= MINUTE;
         if is_due {
             minute = Instant::now();
@@ -114,24 +115,24 @@ pub(in crate::cluster) async fn keep(inner: Arc<Inner>) {
         }
         let file = memory.lock().file();
         if is_due && (has_failed || file != written) || file.eras() != written.eras() {
-            (has_failed, written) = (!inner.store_last_signed(), file);
+            (has_failed, written) = (!rivals.store_last_signed(), file);
         }
     }
 }
 
-impl Inner {
+impl Rivals {
     /// Returns whether the file is up to date.
     pub(in crate::cluster) fn store_last_signed(&self) -> bool {
-        let file = self.rivals.memory.lock().file();
-        let store = || run_blocking(|| self.data_dir.store_last_signed(&serde_json::to_vec(&file)?));
+        let file = self.memory.lock().file();
+        let store = || run_blocking(|| self.context.data_dir.store_last_signed(&serde_json::to_vec(&file)?));
         file == SigningHistory::default()
             || store().inspect_err(|error| tracing::warn!(%error, "cannot store the last signatures")).is_ok()
     }
 
     /// Returns the records for the next hello. Sharing them keeps a new member from restarting the 30 days.
     pub(super) fn history_batch(&self) -> SigningHistory {
-        let turn = usize::try_from((self.clock)().as_secs()).unwrap_or_default();
-        let memory = self.rivals.memory.lock();
+        let turn = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
+        let memory = self.memory.lock();
         SigningHistory {
             signed: some(memory.signed.values(), turn).map(|(_, noted)| noted.clone()).collect(),
             called_minutes: some(memory.called_minutes.iter(), turn)
@@ -142,7 +143,7 @@ impl Inner {
 
     /// Merges the batch from the hello of a trusted peer.
     pub(in crate::cluster) fn merge_history(&self, batch: SigningHistory) {
-        self.rivals.memory.lock().merge(batch);
+        self.memory.lock().merge(batch);
     }
 }
 

@@ -38,7 +38,7 @@ use self::memory::Memory;
 pub(super) use self::memory::keep;
 use self::rule::Side;
 pub(crate) use self::rule::proven;
-use super::{Cluster, Inner, after};
+use super::{Cluster, Context, LeaderMonitor, after};
 use crate::config::{DISTANCE_MAX, stretch};
 use crate::hello::card::{CLAIMS_MAX, Card, Claim, LastSigned};
 use crate::hello::{Extensions, Met};
@@ -59,8 +59,9 @@ const PASSED_MAX: usize = 8;
 const GIVE_WAY_LEVELS: usize = 3;
 
 /// What a node knows of other clusters.
-#[derive(Debug)]
 pub(super) struct Rivals {
+    context: Arc<Context>,
+    leader_monitor: Arc<LeaderMonitor>,
     /// The last card of each node.
     cards: Mutex<BTreeMap<Fingerprint, Kept>>,
     /// By key, chain and first level.
@@ -96,14 +97,16 @@ impl Met {
 }
 
 impl Rivals {
-    pub(super) fn new(data_dir: &raft_store::data_dir::DataDir) -> Self {
+    pub(super) fn new(context: Arc<Context>, leader_monitor: Arc<LeaderMonitor>) -> Self {
         Self {
             cards: Mutex::default(),
             gave_way: Mutex::default(),
-            memory: Mutex::new(Memory::load(data_dir)),
+            memory: Mutex::new(Memory::load(&context.data_dir)),
             order: OnceLock::new(),
             last_card: watch::Sender::new(None),
             news: Notify::new(),
+            context,
+            leader_monitor,
         }
     }
 
@@ -121,23 +124,23 @@ impl Rivals {
         }
         levels.contains(&level) || since.elapsed() < MEETING_TIME
     }
-}
 
-impl Inner {
     /// Calls `read` with this side of a meeting. After a start, its state includes the entries that are not applied yet.
     fn with_side<T>(&self, read: impl FnOnce(&Side<'_>) -> T) -> T {
-        let me = self.data_dir.fingerprint();
+        let me = self.context.data_dir.fingerprint();
         let (cluster, members, trusted) = {
-            let view = self.view.borrow();
+            let view = self.context.view.borrow();
             let members = view.members.iter().map(|(id, member)| (view.peers.get(id), member.fingerprint));
             let trusted = members.clone().filter(|(peer, _)| {
-                peer.is_some_and(|peer| peer.liveness(&self.times).is_responsive() && peer.running_boot().is_some())
+                peer.is_some_and(|peer| {
+                    peer.liveness(&self.context.times).is_responsive() && peer.running_boot().is_some()
+                })
             });
             let trusted = trusted.map(|(_, key)| key).chain([me]).collect();
             (view.cluster, members.map(|(_, key)| key).collect(), trusted)
         };
         let read = |state: &State| read(&Side { cluster, state, me, members, trusted });
-        let Some(raft_node) = self.raft_node.get() else {
+        let Some(raft_node) = self.context.raft_node.get() else {
             return read(&State::default());
         };
         let (applied, (whole, end)) = (raft_node.replica.state(), &raft_node.at_start);
@@ -150,7 +153,7 @@ impl Inner {
         if let Some(order) = self.with_side(|side| side.order(&card).cloned()) {
             self.begin_to_stop(order);
         }
-        if self.rivals.order.get().is_some() {
+        if self.order.get().is_some() {
             return self.hear_when_stopped(sender, &card).await;
         }
         if card.cluster.is_none() {
@@ -158,11 +161,11 @@ impl Inner {
         }
         self.with_side(|side| {
             side.verify(sender, &mut card);
-            let (met, mut cards) = (Arc::new(Met { sender, card }), self.rivals.cards.lock());
+            let (met, mut cards) = (Arc::new(Met { sender, card }), self.cards.lock());
             let (at, weight) = (Instant::now(), met.weight(side));
             let before = cards.insert(sender, Kept { met, at, weight });
             if weight >= Some(Verdict::GiveWay) && weight != before.and_then(|it| it.weight) {
-                self.rivals.news.notify_one();
+                self.news.notify_one();
             }
             if cards.len() > KEPT_MAX {
                 let least = cards.values().min_by_key(|kept| (kept.weight, kept.at)).map(|kept| kept.met.sender);
@@ -173,7 +176,7 @@ impl Inner {
 
     /// Returns the cards that this node has just got, and the proofs that still wait for their entry.
     fn own_cards(&self, side: &Side<'_>) -> Vec<Arc<Met>> {
-        let mut cards = self.rivals.cards.lock();
+        let mut cards = self.cards.lock();
         cards.retain(|_, kept| kept.at.elapsed() < MEETING_TIME || kept.met.weight(side) >= Some(Verdict::Disable));
         cards.values().map(|kept| Arc::clone(&kept.met)).collect()
     }
@@ -181,15 +184,15 @@ impl Inner {
     /// Calls `read` with the cards of this node and of its peers. Returns the default if there are none.
     fn with_cards<T: Default>(&self, read: impl FnOnce(&Side<'_>, &[Arc<Met>]) -> T) -> T {
         let mut cards: Vec<Arc<Met>> = {
-            let view = self.view.borrow();
-            let peers = view.peers.values().filter(|peer| peer.liveness(&self.times).is_responsive());
+            let view = self.context.view.borrow();
+            let peers = view.peers.values().filter(|peer| peer.liveness(&self.context.times).is_responsive());
             peers
                 .filter_map(PeerState::trusted_extensions)
                 .flat_map(|extensions| &extensions.announcements)
                 .cloned()
                 .collect()
         };
-        if cards.is_empty() && self.rivals.cards.lock().is_empty() {
+        if cards.is_empty() && self.cards.lock().is_empty() {
             return T::default();
         }
         self.with_side(|side| {
@@ -235,19 +238,21 @@ impl Inner {
 impl Cluster {
     /// Waits until no other cluster keeps this leader from signing a message.
     pub(crate) async fn wait_for_rivals(&self, key: PublicKeyHash, message: &ConsensusMessage) -> Result<(), Failed> {
-        let (inner, chain, level) = (&self.0, message.chain(), message.level_round().level);
-        let end = after(self.stretch(inner.times.leader_wait, 3));
-        while let Some(rival) = inner.rival(key, chain).filter(|it| it.verdict >= Verdict::GiveWay) {
+        let rivals = &self.0.rivals;
+        let chain = message.chain();
+        let level = message.level_round().level;
+        let end = after(self.stretch(rivals.context.times.leader_wait, 3));
+        while let Some(rival) = rivals.rival(key, chain).filter(|it| it.verdict >= Verdict::GiveWay) {
             let (is_leader, leader) = {
-                let view = inner.view.borrow();
+                let view = rivals.context.view.borrow();
                 (view.is_leader, view.leader)
             };
             if !is_leader {
                 return Err(Failed::NotLeader { leader });
             }
             if rival.verdict == Verdict::GiveWay {
-                let ours = inner.with_side(|side| Claim::of(key, side.state.keys.get(&key)?, Some(chain)));
-                return match ours.is_some_and(|ours| inner.rivals.gives_way(&ours, chain, level)) {
+                let ours = rivals.with_side(|side| Claim::of(key, side.state.keys.get(&key)?, Some(chain)));
+                return match ours.is_some_and(|ours| rivals.gives_way(&ours, chain, level)) {
                     true => Err(rival.into()),
                     false => Ok(()),
                 };
@@ -266,14 +271,14 @@ impl Cluster {
         let is_silent =
             matches!(refused.refusal, Refusal::UnknownKey | Refusal::Disabled | Refusal::BelowFirstLevel { .. });
         let (chain, ..) = refused.consensus.filter(|_| is_silent)?;
-        let rival = self.0.rival(refused.key, chain);
+        let rival = self.0.rivals.rival(refused.key, chain);
         let rival = rival.filter(|rival| !matches!(rival.verdict, Verdict::Stranded | Verdict::Warn));
         rival.map(Failed::from)
     }
 
     /// Returns the signatures on cards that may prove another signer, with the address of each sender.
     pub(crate) fn proofs(&self) -> Vec<(Address, LastSigned)> {
-        self.0.with_cards(|side, cards| {
+        self.0.rivals.with_cards(|side, cards| {
             let proofs = cards.iter().flat_map(|met| {
                 let Met { sender, card } = &**met;
                 let is_proof = |claim: &&Claim| side.weigh(*sender, card, claim) == Some(Verdict::Disable);

@@ -12,15 +12,16 @@ use rules::names::Address;
 use rules::state::NodeStatus;
 use status::{RemovalReport, Verdict};
 
+use super::Rivals;
 use super::rule::Side;
-use crate::cluster::{Cluster, Inner};
+use crate::cluster::Cluster;
 use crate::hello::card::Card;
 
-impl Inner {
+impl Rivals {
     /// Returns the current address of a known peer that has announced a membership without this node. A hello sent there
     /// gets an authenticated answer to whether this node was removed.
     pub(in crate::cluster) fn address_to_confirm_removal(&self, peer: Fingerprint) -> Option<Address> {
-        let announcement = Arc::clone(&self.rivals.cards.lock().get(&peer)?.met);
+        let announcement = Arc::clone(&self.cards.lock().get(&peer)?.met);
         let card = &announcement.card;
         if !self.with_side(|side| omits_this_node(side, card)) {
             return None;
@@ -35,7 +36,7 @@ impl Inner {
 impl Cluster {
     /// Returns the best supported claim that this node was removed, unless this node has a quorum.
     pub(crate) fn removal_report(&self) -> Option<RemovalReport> {
-        let report = self.0.with_cards(|side, announcements| {
+        let report = self.0.rivals.with_cards(|side, announcements| {
             announcements
                 .iter()
                 .filter(|announcement| claims_removal(side, &announcement.card))
@@ -47,7 +48,7 @@ impl Cluster {
         })?;
 
         let capabilities = self.capabilities();
-        let fault_tolerance = self.0.view.borrow().may_fail(&capabilities, &self.0.times);
+        let fault_tolerance = self.0.context.view.borrow().may_fail(&capabilities, &self.0.context.times);
         fault_tolerance.is_none().then_some(report)
     }
 }

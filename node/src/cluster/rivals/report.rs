@@ -27,7 +27,7 @@ impl Cluster {
     /// Returns the rival that weighs most for each key, the heaviest first.
     pub fn rivals(&self) -> Vec<Rival> {
         let is_reported_removed = self.removal_report().is_some();
-        let all: BTreeSet<Rival> = self.0.with_cards(|side, cards| {
+        let all: BTreeSet<Rival> = self.0.rivals.with_cards(|side, cards| {
             // The cluster that has removed this node is reported separately. Advice to switch it off would be wrong.
             let cards = cards.iter().filter(|met| !(is_reported_removed && claims_removal(side, &met.card)));
             let claims = cards.flat_map(|met| met.card.claims.iter().map(move |claim| (met, claim)));
@@ -52,7 +52,7 @@ impl Cluster {
 
     /// Returns the nodes of lost clusters that may still sign.
     pub fn old_nodes(&self) -> Vec<OldNode> {
-        let running: BTreeSet<_> = self.0.with_cards(|_, cards| {
+        let running: BTreeSet<_> = self.0.rivals.with_cards(|_, cards| {
             let running = cards.iter().filter(|met| met.card.stopped.is_empty());
             running.map(|met| met.sender).collect()
         });

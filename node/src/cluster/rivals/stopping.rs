@@ -13,67 +13,67 @@ use rules::member::Fingerprint;
 use rules::mutant::{self, Mutant};
 use tokio::time::{sleep, timeout};
 
-use super::MEETING_TIME;
+use super::{MEETING_TIME, Rivals};
+use crate::cluster::Cluster;
 use crate::cluster::member::RaftNode;
-use crate::cluster::{Cluster, Inner};
 use crate::exit::{Exit, ExitError};
 use crate::hello::card::{Card, Claim};
 
 impl Cluster {
     /// Returns whether this node can never sign again, although its process still runs.
     pub fn has_retired(&self) -> bool {
-        let identity = self.0.data_dir.identity();
-        self.0.is_stopping() || matches!(identity.cluster(), ClusterState::Removed | ClusterState::Outdated)
+        let identity = self.0.context.data_dir.identity();
+        self.0.rivals.is_stopping() || matches!(identity.cluster(), ClusterState::Removed | ClusterState::Outdated)
     }
 }
 
-impl Inner {
+impl Rivals {
     /// Returns whether this node has an order to stop. It then refuses all requests of its peers.
     pub(in crate::cluster) fn is_stopping(&self) -> bool {
-        self.rivals.order.get().is_some() && !mutant::active(Mutant::ReportsBeforeStop)
+        self.order.get().is_some() && !mutant::active(Mutant::ReportsBeforeStop)
     }
 
     pub(super) fn begin_to_stop(self: &Arc<Self>, order: Orders) {
-        if let Some(raft_node) = self.raft_node.get()
-            && self.rivals.order.set(order.clone()).is_ok()
+        if let Some(raft_node) = self.context.raft_node.get()
+            && self.order.set(order.clone()).is_ok()
         {
             // In a task, because the sender of the order may hang up.
-            self.spawn(Arc::clone(self).obey(Arc::clone(raft_node), order));
+            self.context.spawn(Arc::clone(self).obey(Arc::clone(raft_node), order));
         }
     }
 
     async fn obey(self: Arc<Self>, raft_node: Arc<RaftNode>, order: Orders) {
         tracing::error!("another cluster has recovered the keys of this one, so this node stops");
-        self.retire(ClusterState::Removed);
+        self.context.retire(ClusterState::Removed);
         if self.is_stopping() {
-            drop(self.appending.acquire().await.map(tokio::sync::SemaphorePermit::forget));
+            self.leader_monitor.block_appends().await;
             raft_node.raft.shutdown().await.ok();
         }
         let mut card = Card { orders: [(raft_node.binding.cluster_id, order)].into(), ..self.bare_card() };
         // On a full disk, for example, it may start again. It then gets the order again.
         if let Ok((state, _)) = raft_node.reader.with_whole_log(&raft_node.log)
-            && self.data_dir.cluster() == ClusterState::Removed
+            && self.context.data_dir.cluster() == ClusterState::Removed
         {
-            card.stopped.insert(self.data_dir.fingerprint());
+            card.stopped.insert(self.context.data_dir.fingerprint());
             if !mutant::active(Mutant::HandoverEmpty) {
                 card.claims = Claim::all(&state);
-                self.rivals.memory.lock().add_to(&mut card.claims);
+                self.memory.lock().add_to(&mut card.claims);
             }
         }
         if mutant::active(Mutant::OrderNotPassedOn) {
             card.orders.clear();
         }
-        let members = card.members.values().filter(|it| it.address != self.address);
+        let members = card.members.values().filter(|it| it.address != self.context.address);
         let calls = members.map(|member| Arc::clone(&self).keep_calling(member.address.clone()));
         let calls = join_all(calls);
-        self.rivals.last_card.send_replace(Some(card));
+        self.last_card.send_replace(Some(card));
         // Its members get the order, and the new cluster gets their reports.
         drop(tokio::join!(timeout(MEETING_TIME, calls), sleep(MEETING_TIME)));
         let what = format!(
             "another cluster has recovered the keys of this one, and signs with them; leave this node \
              stopped, or {CREATE_AGAIN}"
         );
-        self.stop(ExitError::new(Exit::Identity, what));
+        self.context.stop(ExitError::new(Exit::Identity, what));
     }
 
     /// Adds the report of a member to that of this node. The new cluster may not reach that member.
@@ -82,7 +82,7 @@ impl Inner {
         let is_member = own.members.values().any(|it| it.fingerprint == sender);
         if is_member && !own.stopped.is_empty() && !card.stopped.is_empty() {
             let add = |own: &mut Option<Card>| own.iter_mut().for_each(|own| own.add_stopped(card));
-            self.rivals.last_card.send_modify(add);
+            self.last_card.send_modify(add);
         }
     }
 }

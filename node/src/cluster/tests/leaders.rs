@@ -153,8 +153,8 @@ async fn a_transfer_to_a_dead_node_goes_to_the_next() {
     let others: Vec<_> = world.nodes.keys().copied().filter(|id| *id != leader).collect();
     world.stop(others[0]).await;
     let node = &world.nodes[&leader];
-    let raft_node = node.0.raft_node.get().unwrap();
-    node.start_transfer(raft_node, others[0]).await;
+    let raft_node = node.0.context.raft_node.get().unwrap();
+    node.0.leadership.start_transfer(raft_node, others[0]).await;
     // It may hand back before the others notice, so only its own view shows this for certain.
     world.sees(others[1], "that it leads", |view| view.is_leader).await;
     assert!(matches!(world.advance(1, 1).await, GrantDecision::Grant(_)));
@@ -180,8 +180,8 @@ async fn a_leader_that_loses_its_key_again_transfers_again() {
         let follows = |view: &View| view.successors(&Times::default(), false).contains_key(&first);
         world.sees(next, "the first leader following", follows).await;
         let node = &world.nodes[&next];
-        let raft_node = node.0.raft_node.get().unwrap();
-        node.start_transfer(raft_node, first).await;
+        let raft_node = node.0.context.raft_node.get().unwrap();
+        node.0.leadership.start_transfer(raft_node, first).await;
         world.sees(first, "that it leads", |view| view.is_leader).await;
     }
     let pause = Times::default().transfer_interval;

@@ -94,7 +94,7 @@ async fn split_votes_are_followed_by_another_election() {
     }
     let term = nodes[&others[0]].cluster.view().borrow().term;
     for id in others {
-        let raft = &nodes[&id].cluster.0.raft_node.get().unwrap().raft;
+        let raft = &nodes[&id].cluster.0.context.raft_node.get().unwrap().raft;
         raft.trigger().elect(false).await.unwrap();
     }
     let has_leader = |view: &View| view.leader.is_some_and(|now| now != leader);

@@ -94,8 +94,8 @@ async fn a_boot_without_a_hello_is_refused_r22() {
 async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
     let world = World::formed().await;
     let impostor = Impostor::of(&world);
-    let (inner, own) = (&world.nodes[&3].0, world.nodes[&3].0.raft_node.get().unwrap());
-    let mut hello_message = inner.next_hello(own);
+    let (inner, own) = (&world.nodes[&3].0, world.nodes[&3].0.context.raft_node.get().unwrap());
+    let mut hello_message = inner.gossip.next_hello(own);
     hello_message.hello.boot = Boot { nonce: [7; 16], ..impostor.boot };
     hello_message.hello.cluster = [0xcc; 16];
     let answer =
@@ -104,7 +104,7 @@ async fn a_hello_of_another_cluster_or_key_is_refused_r22() {
     let PeerTrust::Foreign(reason) = reply.trust else { panic!("{:?}", reply.trust) };
     assert!(reason.starts_with(&format!("it belongs to cluster {}", "cc".repeat(16))), "{reason}");
 
-    let mut hello_message = inner.next_hello(own);
+    let mut hello_message = inner.gossip.next_hello(own);
     hello_message.hello.boot = Boot { nonce: [7; 16], ..impostor.boot };
     hello_message.hello.fingerprint = world.nodes[&2].data_dir().identity().fingerprint();
     let answer =
@@ -126,7 +126,7 @@ async fn a_restarted_node_refuses_raft_until_the_sender_trusts_it_r11() {
     world.stop(1).await;
     let hello = {
         let three = &world.nodes[&3].0;
-        codec::encode(&three.next_hello(three.raft_node.get().unwrap())).unwrap()
+        codec::encode(&three.gossip.next_hello(three.context.raft_node.get().unwrap())).unwrap()
     };
     world.stop(2).await;
     world.stop(3).await;

@@ -65,7 +65,7 @@ pub(crate) struct ReceivedHello {
 
 /// The leadership that this node holds.
 #[derive(Clone, Copy, Debug)]
-pub struct Leadership {
+pub struct LeaderPosition {
     /// Its vote.
     pub vote: Vote,
     /// The last entry that this leader knows to be committed.
@@ -97,7 +97,7 @@ impl PeerTable {
         peer: Peer,
         cluster: [u8; 16],
         received: &ReceivedHello,
-        leadership: Option<Leadership>,
+        leadership: Option<LeaderPosition>,
     ) -> PeerTrust {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer.id).or_default();
@@ -138,7 +138,7 @@ impl PeerTable {
         peer: Peer,
         cluster: [u8; 16],
         hello: &Hello,
-        leadership: Option<Leadership>,
+        leadership: Option<LeaderPosition>,
     ) -> PeerTrust {
         if let Err(reason) = check_identity(peer, cluster, hello) {
             return PeerTrust::Foreign(reason);
@@ -172,7 +172,7 @@ impl PeerTable {
 
     /// Records what a peer has acknowledged to this leader since its last hello. Without that, a
     /// disk that lost less than the time between two hellos would go unnoticed.
-    fn record_acknowledged(&self, state: &PeerState, peer: u64, leadership: Option<Leadership>) {
+    fn record_acknowledged(&self, state: &PeerState, peer: u64, leadership: Option<LeaderPosition>) {
         let (Some((vote, acked)), Some(leadership)) = (state.acked, leadership) else {
             return;
         };

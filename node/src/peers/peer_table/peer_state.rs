@@ -12,7 +12,7 @@ use rules::names::Address;
 use tokio::time::Instant;
 
 use super::silence::Silence;
-use super::{Leadership, Liveness, ReceivedHello, end_of_log};
+use super::{LeaderPosition, Liveness, ReceivedHello, end_of_log};
 use crate::config::{DISTANCE_MAX, Times};
 use crate::hello::{DecodeErrors, Extensions, Tag};
 use crate::peers::trust::{PeerTrust, ReportedTrust};
@@ -187,7 +187,7 @@ impl PeerState {
     /// Returns which acknowledged entry the peer has lost. A peer with this leader's vote has
     /// truncated nothing, so it must still have each of them, committed or not. (Openraft would end
     /// this leader, because it takes such a loss for a broken invariant.)
-    pub(super) fn lost_entry(&self, hello: &Hello, leadership: Option<Leadership>) -> Option<String> {
+    pub(super) fn lost_entry(&self, hello: &Hello, leadership: Option<LeaderPosition>) -> Option<String> {
         let ((vote, acked), now) = (self.acked?, leadership?.vote);
         let lost = vote == now && hello.vote == Some(now) && hello.durable < Some(acked);
         let lost = lost && !mutant::active(Mutant::OlderDiskAccepted);

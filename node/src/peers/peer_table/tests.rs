@@ -46,7 +46,7 @@ fn late_hellos_of_two_boots_are_no_sign_of_lost_data_r11() {
     let receive = |counter, sequence| {
         let mut hello = hello(2, id(1, 5), id(1, 5));
         hello.boot.counter = counter;
-        let (key, leadership) = (hello.fingerprint, Some(Leadership { vote, committed }));
+        let (key, leadership) = (hello.fingerprint, Some(LeaderPosition { vote, committed }));
         let numbered = NumberedHello { sequence, hello };
         table.receive_hello(Peer { id: 2, key }, [0; 16], &numbered.decode(), leadership)
     };
