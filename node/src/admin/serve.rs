@@ -268,7 +268,7 @@ impl Admin {
     /// has just started does not reach the leader yet, so it tries again.
     pub(super) async fn is_up_to_date(&self, within: Duration) -> bool {
         let until = after(within);
-        while self.cluster.confirm(until).await.is_err() {
+        while self.cluster.read_barrier(until).await.is_err() {
             if Instant::now() >= until {
                 return false;
             }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::member::RaftNode;
 use super::peer_server::HelloReply;
 use super::{Context, Rivals};
-use crate::config::stretch;
+use crate::config::plus_round_trips;
 use crate::exit::{Exit, ExitError};
 use crate::hello::{Extensions, pad};
 use crate::peers::peer_table::{NumberedHello, ReceivedHello};
@@ -219,8 +219,8 @@ impl Gossip {
         let hello = padded(self.next_hello(raft_node)).map_err(|error| error.to_string())?;
         let (before, timeout) = self.context.peers.read(id, |peer| {
             // After a failure, the peer may be farther away than this node knows.
-            let least = peer.call_error.as_ref().map(|_| self.context.times.patience());
-            let timeout = stretch(self.context.times.peer_timeout(), 4, peer.distance());
+            let least = peer.call_error.as_ref().map(|_| self.context.times.response_timeout());
+            let timeout = plus_round_trips(self.context.times.peer_timeout(), 4, peer.rtt());
             (peer.last_hello(), timeout.max(least.unwrap_or_default()))
         });
         let response = self

@@ -46,7 +46,7 @@ impl Cluster {
     /// Asks a member for the cluster. This node does not know any ids yet, so `number` only tells
     /// the members apart.
     async fn request_binding(&self, number: u64, member: &Member) -> Result<ClusterBinding, String> {
-        let timeout = self.0.context.times.patience();
+        let timeout = self.0.context.times.response_timeout();
         let clients = &self.0.context.clients;
         let response = clients
             .call(number, member, RequestKind::Join, Vec::new(), timeout)

@@ -23,7 +23,7 @@ use super::member::RaftNode;
 use super::peer_server::not_handled;
 use super::rivals::MEETING_TIME;
 use super::{Context, View};
-use crate::config::stretch;
+use crate::config::plus_round_trips;
 use crate::peers::candidate_filter::CandidateFilter;
 use crate::peers::peer_table::{Liveness, PeerState};
 use crate::peers::transport::CallError;
@@ -63,10 +63,10 @@ pub(super) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
                 since = Instant::now();
             }
             // Half a round trip early, so that the question arrives when the other node misses the leader.
-            let on_the_way = distance_without(view, view.leader).div_f32(2.0);
+            let on_the_way = max_rtt_without(view, view.leader).div_f32(2.0);
             since.elapsed().min(monitor.silence()).saturating_add(on_the_way)
         };
-        monitor.miss_leader(term_since).await;
+        monitor.wait_for_leader_loss(term_since).await;
         monitor.elect_next(&raft_node).await;
     }
 }
@@ -80,7 +80,7 @@ impl LeaderMonitor {
     /// message after it has begun to write the entries of the next one.
     pub(super) async fn turn_to_append(&self) -> Result<SemaphorePermit<'_>, CallError> {
         // While the disk hangs, those that wait must not fill the connection.
-        let turn = timeout(self.context.times.patience(), self.appending.acquire()).await;
+        let turn = timeout(self.context.times.response_timeout(), self.appending.acquire()).await;
         turn.map_err(|_elapsed| not_handled("its disk hangs"))?.map_err(not_handled)
     }
 
@@ -117,7 +117,7 @@ impl LeaderMonitor {
     pub(super) fn is_candidate(&self, raft_node: &RaftNode) -> bool {
         let may_win = self.may_win(raft_node);
         let view = self.context.view.borrow();
-        let late = view.stretch(self.context.times.election_max.saturating_mul(3), 3);
+        let late = view.plus_round_trips(self.context.times.election_max.saturating_mul(3), 3);
         let leader = view.leader.filter(|leader| view.me != Some(*leader));
         // A leader that restarted sends hellos, but no longer leads.
         let leader_is_silent = leader.is_none() || self.append_at.lock().elapsed() > late;
@@ -160,12 +160,13 @@ impl LeaderMonitor {
     }
 
     /// Waits until the process of the leader has ended, or `silence` is too long.
-    async fn miss_leader(&self, mut silence: impl FnMut(&View) -> Duration) {
+    async fn wait_for_leader_loss(&self, mut silence: impl FnMut(&View) -> Duration) {
         let mut left = |view: &View| {
             let leader = view.leader.and_then(|leader| view.peers.get(&leader));
             // TCP needs a round trip to repeat a lost packet. Not the one to the leader: the followers must miss it
             // together, or their turns collide.
-            let limit = view.stretch(self.context.times.heartbeat.saturating_add(self.context.times.election_max), 1);
+            let limit =
+                view.plus_round_trips(self.context.times.heartbeat.saturating_add(self.context.times.election_max), 1);
             let left = limit.saturating_sub(silence(view));
             match leader.is_some_and(PeerState::has_ended) || view.is_only_voter() {
                 _ if view.is_leader => Some(limit),
@@ -195,7 +196,7 @@ impl LeaderMonitor {
         };
         let its_last = request.last_log_id;
         if followed && !mutant::active(Mutant::LeaderNotMissed) {
-            let missed = self.miss_leader(|_| self.silence());
+            let missed = self.wait_for_leader_loss(|_| self.silence());
             let missed = timeout(self.context.times.election_max, missed).await;
             missed.map_err(|_elapsed| not_handled("this node still hears its leader"))?;
             give_up_lease(raft_node, term).await;
@@ -223,15 +224,15 @@ impl LeaderMonitor {
             let is_new = (view.leader, view.term) != (lost, first_term);
             (is_new && view.leader.is_some()) || *self.append_at.lock() > started
         };
-        let (mut turn, mut term) = (self.turn(lost), first_term);
+        let (mut turn, mut term) = (self.election_stagger(lost), first_term);
         // One after the other, so that the votes are not split.
-        let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(self.earlier(lost)));
+        let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(self.candidate_rank(lost)));
         while timeout(wait, view.wait_for(has_leader)).await.is_err() {
             let now = view.borrow().term;
             wait = if std::mem::replace(&mut term, now) != now {
                 // An election has begun. It may only be slow, or the votes were split all the same.
-                turn = turn.saturating_mul(2).min(self.context.times.patience());
-                turn.saturating_mul(self.earlier(lost).saturating_add(1))
+                turn = turn.saturating_mul(2).min(self.context.times.response_timeout());
+                turn.saturating_mul(self.candidate_rank(lost).saturating_add(1))
             } else if self.is_candidate(raft_node) {
                 raft_node.raft.trigger().elect(true).await.ok();
                 // Not at the end of a turn, when the next candidate starts.
@@ -246,7 +247,7 @@ impl LeaderMonitor {
     }
 
     /// Returns the number of candidates that should try before this node.
-    fn earlier(&self, lost: Option<u64>) -> u32 {
+    fn candidate_rank(&self, lost: Option<u64>) -> u32 {
         let own = self.context.own_capabilities().criteria();
         let view = self.context.view.borrow();
         let own = rank(view.me.unwrap_or_default(), &own);
@@ -260,19 +261,19 @@ impl LeaderMonitor {
 
     /// Returns more than a candidate needs until the others have its vote request: on a slow network or
     /// disk, a fixed time would interrupt each attempt.
-    fn turn(&self, lost: Option<u64>) -> Duration {
+    fn election_stagger(&self, lost: Option<u64>) -> Duration {
         let view = self.context.view.borrow();
         let fsync = view.last_fsync.min(self.context.times.heartbeat);
         // The third round trip is for a lost packet, which would otherwise split the votes.
-        stretch(fsync, 3, distance_without(&view, lost)).max(TURN_MIN)
+        plus_round_trips(fsync, 3, max_rtt_without(&view, lost)).max(TURN_MIN)
     }
 }
 
 /// Returns the round trip to the farthest peer other than `leader`.
-fn distance_without(view: &View, leader: Option<u64>) -> Duration {
+fn max_rtt_without(view: &View, leader: Option<u64>) -> Duration {
     let peers = view.peers.iter().filter(|(id, _)| Some(**id) != leader);
-    let distance = peers.map(|(_, peer)| peer.distance()).max();
-    distance.unwrap_or_default()
+    let rtt = peers.map(|(_, peer)| peer.rtt()).max();
+    rtt.unwrap_or_default()
 }
 
 /// Lets this node vote although the lease of its leader in `term` has not ended. This lasts for the rest of the term, so from then on

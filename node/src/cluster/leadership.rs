@@ -45,7 +45,7 @@ struct Transfer {
 
 /// A follower through which all requests of a while came.
 #[derive(Clone, Copy, Debug)]
-struct Asker {
+struct ForwardingStreak {
     node: u64,
     first: Instant,
     last: Instant,
@@ -65,7 +65,7 @@ pub(super) struct Leadership {
     context: Arc<Context>,
     transfer: Mutex<Option<Transfer>>,
     /// The follower through which the last requests to this leader came.
-    asker: Mutex<Option<Asker>>,
+    streak: Mutex<Option<ForwardingStreak>>,
     /// When the last request came.
     asked_at: Mutex<Option<Instant>>,
     /// When this node last tried to hand over to such a follower.
@@ -83,7 +83,7 @@ pub(super) async fn run(leadership: Arc<Leadership>, monitor: Arc<LeaderMonitor>
         let is_candidate = monitor.is_candidate(&raft_node);
         raft_node.raft.runtime_config().elect(is_candidate);
         if !context.view.borrow().is_leader {
-            (*leadership.asker.lock(), better_since, leads_since) = (None, None, Instant::now());
+            (*leadership.streak.lock(), better_since, leads_since) = (None, None, Instant::now());
             continue;
         }
         if leadership.continue_transfer(&raft_node).await {
@@ -104,7 +104,7 @@ impl Leadership {
         Self {
             context,
             transfer: Mutex::default(),
-            asker: Mutex::default(),
+            streak: Mutex::default(),
             asked_at: Mutex::default(),
             nearer_at: Mutex::default(),
         }
@@ -124,7 +124,7 @@ impl Leadership {
         let has_device = followers.values().chain([&own]).any(|node| !node.device_keys.is_empty());
         let turn = self.context.times.turn_ms.map(Duration::from_millis).or_else(|| has_device.then_some(TURN));
         let in_turn =
-            turn.filter(|turn| self.has_had(*turn, led)).and_then(|_| next_in_turn(view.me?, &own, &followers));
+            turn.filter(|turn| self.rotation_due(*turn, led)).and_then(|_| next_in_turn(view.me?, &own, &followers));
         let in_turn = in_turn.map(|to| (to, "because it is the turn of that node"));
         if can_wait && last.is_some_and(|last| last.started.elapsed() < self.context.times.transfer_interval) {
             return in_turn;
@@ -132,7 +132,7 @@ impl Leadership {
         let better = better_leader(&own, &followers);
         // A far node that returns reaches one peer some round trips before the other, which is no reason.
         *better_since = better.map(|_| better_since.unwrap_or_else(Instant::now));
-        let has_lasted = |since: Instant| since.elapsed() >= view.stretch(Duration::ZERO, 10);
+        let has_lasted = |since: Instant| since.elapsed() >= view.plus_round_trips(Duration::ZERO, 10);
         let better = better
             .filter(|_| !can_wait || better_since.is_some_and(has_lasted))
             .or_else(|| transfer_target(&followers).filter(|_| view.is_leaving()));
@@ -141,7 +141,7 @@ impl Leadership {
     }
 
     /// Returns whether a turn is over. It ends between two levels if there is a pause, so that no request waits.
-    fn has_had(&self, turn: Duration, led: Duration) -> bool {
+    fn rotation_due(&self, turn: Duration, led: Duration) -> bool {
         let pause = self.context.times.deadline..self.context.times.deadline.saturating_mul(2);
         let is_quiet = self.asked_at.lock().is_none_or(|at| pause.contains(&at.elapsed()));
         led >= turn.saturating_add(if is_quiet {
@@ -154,11 +154,11 @@ impl Leadership {
     /// Returns the far follower that gets all requests, if it can do as much as this node. It is the faster leader,
     /// because it reaches a majority no later than through this node.
     fn nearer_leader(&self, view: &View, own: &Capabilities, followers: &BTreeMap<u64, Capabilities>) -> Option<u64> {
-        let Asker { node, first, last } = (*self.asker.lock())?;
+        let ForwardingStreak { node, first, last } = (*self.streak.lock())?;
         // Between two levels if there is a pause, so that no request waits for the transfer.
         let is_quiet = last.elapsed() >= self.context.times.deadline;
         let needed = self.context.times.transfer_interval.saturating_mul(if is_quiet { 1 } else { 2 });
-        let is_far = view.peers.get(&node)?.distance() > FORWARDING_MAX;
+        let is_far = view.peers.get(&node)?.rtt() > FORWARDING_MAX;
         let is_able = followers.get(&node)?.criteria().is_superset(&own.criteria());
         // A node that fails again and again, such as one with an SD card, must not get the leadership back each time.
         let mut tried_at = self.nearer_at.lock();
@@ -171,11 +171,11 @@ impl Leadership {
 
     /// Notes a request that came through this follower, or directly.
     pub(super) fn note_request(&self, follower: Option<u64>) {
-        let (mut asker, now) = (self.asker.lock(), Instant::now());
+        let (mut streak, now) = (self.streak.lock(), Instant::now());
         *self.asked_at.lock() = Some(now);
-        let is_same = |it: &Asker| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
-        let first = asker.filter(is_same).map_or(now, |it| it.first);
-        *asker = follower.map(|node| Asker { node, first, last: now });
+        let is_same = |it: &ForwardingStreak| Some(it.node) == follower || mutant::active(Mutant::AskerNotReset);
+        let first = streak.filter(is_same).map_or(now, |it| it.first);
+        *streak = follower.map(|node| ForwardingStreak { node, first, last: now });
     }
 
     pub(super) async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
@@ -218,7 +218,7 @@ impl Leadership {
         let Some(Transfer { to, started, .. }) = last.filter(|last| last.term == now) else {
             return false;
         };
-        if started.elapsed() < self.context.view.borrow().stretch(self.context.times.election_max, 3) {
+        if started.elapsed() < self.context.view.borrow().plus_round_trips(self.context.times.election_max, 3) {
             // It ignores a request that comes before the last log entry.
             raft_node.raft.trigger().transfer_leader(to).await.ok();
             return true;

@@ -119,14 +119,14 @@ impl Cluster {
     }
 
     /// Returns a time that is meant for a local network, plus some round trips to the farthest member.
-    pub(crate) fn stretch(&self, time: Duration, trips: u32) -> Duration {
-        self.0.context.view.borrow().stretch(time, trips)
+    pub(crate) fn plus_round_trips(&self, time: Duration, trips: u32) -> Duration {
+        self.0.context.view.borrow().plus_round_trips(time, trips)
     }
 
     /// Returns the time limit of a request. It gets two round trips to miss a leader, two to elect the next one, and two
     /// to forward and commit.
     pub(crate) fn deadline(&self) -> Duration {
-        self.stretch(self.0.context.times.deadline, 6)
+        self.plus_round_trips(self.0.context.times.deadline, 6)
     }
 
     /// Returns the clock of this node, as the time since 1970.
@@ -262,11 +262,11 @@ impl Cluster {
     }
 }
 
-/// Returns the records whose turn it is in a hello. It has at most 16 of a kind.
-pub(crate) fn some<I: ExactSizeIterator + Clone>(all: I, turn: usize) -> impl Iterator<Item = I::Item> {
-    let count = all.len().min(16);
-    let first = turn.wrapping_mul(count).checked_rem(all.len());
-    all.cycle().skip(first.unwrap_or(0)).take(count)
+/// Returns the next 16 records, round-robin, so that hellos stay small and peers eventually receive every record.
+pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(records: I, round: usize) -> impl Iterator<Item = I::Item> {
+    let count = records.len().min(16);
+    let first = round.wrapping_mul(count).checked_rem(records.len());
+    records.cycle().skip(first.unwrap_or(0)).take(count)
 }
 
 impl fmt::Debug for Cluster {

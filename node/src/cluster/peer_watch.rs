@@ -73,7 +73,7 @@ async fn has_ended(context: &Context, peer: u64) -> bool {
     }
     for _ in 0..PORT_CHECKS {
         let refused = clients.is_refused(peer, &member);
-        match timeout(context.times.patience(), refused).await {
+        match timeout(context.times.response_timeout(), refused).await {
             Ok(false) => sleep(PORT_CHECK_INTERVAL).await,
             refused => return refused.is_ok(),
         }

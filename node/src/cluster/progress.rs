@@ -76,7 +76,7 @@ impl Progress {
         if view.followed_leader(times).is_none() || mutant::active(Mutant::BehindCounted) {
             positions.clear();
         }
-        for id in self.behind(&positions, newest, view.stretch(limit, 1)) {
+        for id in self.behind(&positions, newest, view.plus_round_trips(limit, 1)) {
             stuck.entry(id).or_insert(Stuck::Behind);
         }
         if !mutant::active(Mutant::HellosCounted) {
@@ -115,7 +115,7 @@ fn follow_hellos(view: &mut View) {
 }
 
 /// Gives the nodes of an idle cluster something to store. Runs until it is aborted.
-pub(super) async fn keep_busy(context: Arc<Context>, raft_node: Arc<RaftNode>) {
+pub(super) async fn append_idle_noops(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     // Together with the limit of a goal, less than the five seconds that the manual promises.
     let idle_max = context.times.election_max.saturating_mul(3);
     let mut view = context.view.subscribe();

@@ -11,19 +11,19 @@ use crate::peers::link::SNAPSHOT_TIMEOUT;
 
 /// Creates the configuration for these times and snapshots.
 pub(super) fn create(times: &Times, snapshots: Snapshots) -> Result<Arc<Config>, ConfigError> {
-    let patience = match mutant::active(Mutant::RaftImpatient) {
+    let response_timeout = match mutant::active(Mutant::RaftImpatient) {
         true => times.heartbeat,
-        false => times.patience(),
+        false => times.response_timeout(),
     };
     let config = Config {
         cluster_name: "quorate".to_owned(),
         // Openraft gives up a message after this time, and its times cannot change while it runs. So they are long
         // enough for any network, and `leader_watch` sends the heartbeats and starts the elections.
-        heartbeat_interval: millis(patience),
+        heartbeat_interval: millis(response_timeout),
         // Also the time limit of a vote.
-        election_timeout_min: millis(patience.saturating_add(times.election_min)),
+        election_timeout_min: millis(response_timeout.saturating_add(times.election_min)),
         // Also the lease, without which a leader takes no entries. It permits no signature.
-        election_timeout_max: millis(patience.saturating_add(times.election_max)),
+        election_timeout_max: millis(response_timeout.saturating_add(times.election_max)),
         // The default is 300. A message must cross an ocean in time, even if packets are lost.
         max_payload_entries: 100,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),

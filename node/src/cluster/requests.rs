@@ -182,7 +182,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns an error at the deadline. The state of this node may be old then.
-    pub async fn confirm(&self, deadline: Instant) -> Result<(), CommitError> {
+    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), CommitError> {
         let (raft_node, leader) = self.raft_node_and_leader(deadline).await?;
         if leader == raft_node.binding.me {
             return raft_node.replica.confirm(deadline).await;

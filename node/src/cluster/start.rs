@@ -21,7 +21,7 @@ use super::{
     Setup, View, gossip, join, leader_watch, leadership, membership, peer_watch, progress, raft_config, rivals,
     view_loop,
 };
-use crate::config::{DISTANCE_MAX, Times, stretch};
+use crate::config::{RTT_MAX, Times, plus_round_trips};
 use crate::exit::{Exit, ExitError};
 use crate::http_client::describe;
 use crate::peers::candidate_filter::CandidateFilter;
@@ -192,7 +192,7 @@ impl Cluster {
         ));
         context.spawn(leader_watch::run(Arc::clone(&inner.leader_monitor), Arc::clone(&raft_node)));
         context.spawn(leader_watch::beat(Arc::clone(context), Arc::clone(&raft_node)));
-        context.spawn(progress::keep_busy(Arc::clone(context), Arc::clone(&raft_node)));
+        context.spawn(progress::append_idle_noops(Arc::clone(context), Arc::clone(&raft_node)));
         context.spawn(peer_watch::run(Arc::clone(context)));
         context.spawn(rivals::run(self.clone()));
         context.spawn(rivals::keep(Arc::clone(&inner.rivals)));
@@ -221,6 +221,6 @@ impl Cluster {
 fn listening_time(times: &Times) -> Duration {
     match mutant::active(Mutant::ListensTooShort) {
         true => times.peer_timeout(),
-        false => stretch(times.peer_timeout(), 2, DISTANCE_MAX),
+        false => plus_round_trips(times.peer_timeout(), 2, RTT_MAX),
     }
 }

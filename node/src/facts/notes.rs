@@ -99,7 +99,7 @@ impl Observer {
             unsigned: recent.unsigned(),
             speed: recent.speed(),
             fsync_us: microseconds(view.last_fsync),
-            trips_ms: peers().map(|(id, peer)| (*id, milliseconds(peer.round_trip()))).collect(),
+            trips_ms: peers().map(|(id, peer)| (*id, milliseconds(peer.uncapped_rtt()))).collect(),
             far: peers().filter(|(_, peer)| peer.is_farther_than(ROUND_TRIP_MAX)).map(|(id, _)| *id).collect(),
         }
     }

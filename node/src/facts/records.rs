@@ -6,7 +6,7 @@ use status::Finding;
 use tezos::PublicKeyHash;
 
 use super::{Observer, store};
-use crate::cluster::{View, some};
+use crate::cluster::{View, rotating_batch};
 use crate::hello::{Records, WitnessReport};
 
 /// The file with the findings, so that a restart does not end their alert.
@@ -43,8 +43,8 @@ impl Observer {
         }
         let Records { findings, tallies } = self.witness.records();
         let records = Records {
-            findings: some(findings.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
-            tallies: some(tallies.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
+            findings: rotating_batch(findings.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
+            tallies: rotating_batch(tallies.iter(), turn).map(|(key, one)| (*key, one.clone())).collect(),
         };
         let report = WitnessReport { records, ..self.report_of(view, me).unwrap_or_default() };
         self.cluster.publish(|extensions| extensions.witness = Some(report));

@@ -23,7 +23,7 @@ use status::Note;
 use tezos::PublicKeyHash;
 use tezos::printed::line;
 
-pub(crate) use self::payloads::{Met, Noted, Records, SigningHistory, WitnessReport};
+pub(crate) use self::payloads::{Records, SignatureRecord, SigningHistory, VerifiedAnnouncement, WitnessReport};
 use crate::input::foreign;
 use crate::keys::device::Attempt;
 use crate::keys::share::Holdings;
@@ -63,7 +63,7 @@ pub(crate) struct Extensions {
     /// Whether the sender's disk or audit file hangs.
     pub(crate) stuck: bool,
     /// Announcements of competing clusters, relayed so that the leader sees them.
-    pub(crate) announcements: Vec<Arc<Met>>,
+    pub(crate) announcements: Vec<Arc<VerifiedAnnouncement>>,
     pub(crate) signing_history: Option<SigningHistory>,
     /// The keys in the sender's devices, each with the consensus message that it failed to sign, if any.
     pub(crate) device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
@@ -96,7 +96,7 @@ impl Extensions {
             put(Tag::Stuck, Some(Vec::new()));
         }
         if !self.announcements.is_empty() {
-            let announcements: Vec<&Met> = self.announcements.iter().map(Arc::as_ref).collect();
+            let announcements: Vec<&VerifiedAnnouncement> = self.announcements.iter().map(Arc::as_ref).collect();
             put(Tag::Announcements, codec::encode(&announcements).ok());
         }
         if let Some(history) = &self.signing_history {
@@ -135,8 +135,8 @@ pub(crate) fn pad(hello: &mut Hello, length: usize) {
     hello.more.insert(Tag::Padding.into(), vec![0; length]);
 }
 
-fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<Met>>, codec::CodecError> {
-    let announcements: Vec<Met> = codec::decode(bytes)?;
+fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<VerifiedAnnouncement>>, codec::CodecError> {
+    let announcements: Vec<VerifiedAnnouncement> = codec::decode(bytes)?;
     Ok(announcements.into_iter().filter(|announcement| announcement.card.is_valid()).map(Arc::new).collect())
 }
 

@@ -46,7 +46,7 @@ impl Records {
 
 /// A cluster announcement whose signatures have been verified.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Met {
+pub(crate) struct VerifiedAnnouncement {
     pub(crate) sender: Fingerprint,
     pub(crate) card: Card,
 }
@@ -55,14 +55,14 @@ pub(crate) struct Met {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub(crate) struct SigningHistory {
-    pub(crate) signed: Vec<Noted>,
+    pub(crate) signed: Vec<SignatureRecord>,
     /// For how long announcements have been sent to each retired node.
     pub(crate) called_minutes: Vec<(Member, u32)>,
 }
 
 /// The last signature of a key on one chain.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Noted {
+pub(crate) struct SignatureRecord {
     pub(crate) last: LastSigned,
     /// Increases when the key or the members change. The first signature after that must not be lost, because it proves
     /// that every earlier disk is outdated.

@@ -87,9 +87,9 @@ fn golden_values() -> Extensions {
         trusted_boots: Some([(2, Boot { counter: 3, nonce: [4; 16] })].into()),
         shares: [(key, Holding { shares: vec![share], has_whole_key: false })].into(),
         stuck: true,
-        announcements: vec![Arc::new(Met { sender: member.fingerprint, card })],
+        announcements: vec![Arc::new(VerifiedAnnouncement { sender: member.fingerprint, card })],
         signing_history: Some(SigningHistory {
-            signed: vec![Noted { last, era: 4 }],
+            signed: vec![SignatureRecord { last, era: 4 }],
             called_minutes: vec![(member, 30)],
         }),
         device_keys: [(key, Some(Attempt { entry: 9, message: digest, answer: Answer::Pending }))].into(),

@@ -68,7 +68,7 @@ async fn transfer_leadership(cluster: &Cluster, times: &Times) {
         return;
     }
     let now = Instant::now();
-    let deadline = now.checked_add(cluster.stretch(times.election_max.saturating_mul(2), 4));
+    let deadline = now.checked_add(cluster.plus_round_trips(times.election_max.saturating_mul(2), 4));
     match cluster.transfer(deadline.unwrap_or(now)).await {
         Ok(leader) => tracing::info!(leader, "transferred leadership"),
         Err(TransferError::NotLeader) => {}

@@ -110,7 +110,7 @@ impl Forwarder {
 
     /// Returns how long a request may wait for a leader. An election and its first entry need four round trips.
     fn wait_max(&self) -> Duration {
-        self.cluster.stretch(self.wait_max, 4)
+        self.cluster.plus_round_trips(self.wait_max, 4)
     }
 
     async fn another_leader(&self, than: u64) -> Option<u64> {

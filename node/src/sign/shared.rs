@@ -118,7 +118,7 @@ impl SignPath {
             PartRequest { request: request.clone(), entry, splits: sharings.clone().map(Sharing::id).collect() };
         let mut holders: BTreeSet<u64> = sharings.flat_map(Sharing::holders).copied().collect();
         holders.remove(&self.replica.node_id());
-        let (mut asked, timeout) = (JoinSet::new(), self.cluster.stretch(self.sign_timeout, 3));
+        let (mut asked, timeout) = (JoinSet::new(), self.cluster.plus_round_trips(self.sign_timeout, 3));
         for node in holders {
             let (cluster, request) = (self.cluster.clone(), request.clone());
             let ask = async move { (node, cluster.parts(node, request, timeout).await) };
@@ -138,7 +138,7 @@ impl SignPath {
         let request = self.check_baker(&shares, &asked.request).map_err(|refusal| refusal.to_string())?;
         // The entries come through the same connection, so waiting requests must not fill it.
         let waiting = self.waiting_parts.try_acquire().map_err(|_full| "it is behind, or overloaded")?;
-        let deadline = deadline.min(after(self.cluster.stretch(self.sign_timeout, 2)));
+        let deadline = deadline.min(after(self.cluster.plus_round_trips(self.sign_timeout, 2)));
         if !mutant::active(Mutant::PartBeforeApplied) && !self.replica.applied(asked.entry, deadline).await {
             return Err(format!("it has not applied entry {} yet", asked.entry));
         }

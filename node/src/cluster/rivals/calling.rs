@@ -72,9 +72,9 @@ async fn commit(cluster: &Cluster) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let mut commands: Vec<_> = rivals.with_cards(|side, _| {
-            let cards = rivals.own_cards(side).into_iter();
-            cards.filter_map(|met| side.handover(met.sender, &met.card)).collect()
+        let mut commands: Vec<_> = rivals.with_cards(|local, _| {
+            let cards = rivals.own_cards(local).into_iter();
+            cards.filter_map(|met| local.handover(met.sender, &met.card)).collect()
         });
         commands.extend(cluster.sign_order().await);
         for command in commands {
@@ -99,8 +99,8 @@ impl Cluster {
         // A share signs only what the baker asks for, and a device only messages of Tezos.
         let own = self.capabilities();
         let keys = own.can_sign.keys().filter(|key| own.has_whole_key(key) && !own.device_keys.contains_key(key));
-        let request = self.0.rivals.with_side(|side| {
-            let mut open = side.lost_clusters().filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
+        let request = self.0.rivals.with_local_cluster(|local| {
+            let mut open = local.lost_clusters().filter(|(_, lost)| lost.orders.len() < ORDERS_MAX);
             open.find_map(|(cluster, lost)| {
                 let key = *keys.clone().find(|key| !lost.orders.contains_key(key))?;
                 Some(StopRequest { key, cluster })
@@ -121,20 +121,20 @@ impl Rivals {
     fn addresses(&self) -> BTreeSet<Address> {
         let (members, answering) = (self.context.view.borrow().members.clone(), self.context.peers.addresses());
         let (mut all, mut taken) = (BTreeSet::new(), BTreeSet::from([self.context.address.clone()]));
-        let retired = self.with_side(|side| {
-            for (id, member) in members.iter().filter(|(_, it)| it.fingerprint != side.me) {
-                match answering.get(id).filter(|_| side.trusted.contains(&member.fingerprint)) {
+        let retired = self.with_local_cluster(|local| {
+            for (id, member) in members.iter().filter(|(_, it)| it.fingerprint != local.me) {
+                match answering.get(id).filter(|_| local.trusted.contains(&member.fingerprint)) {
                     Some(address) => drop(taken.insert(address.clone())),
                     None => all.extend(self.context.peers.possible_addresses(*id, member)),
                 }
             }
-            let lost = side
+            let lost = local
                 .lost_clusters()
                 .flat_map(|(_, lost)| lost.nodes.values())
                 .filter(|_| !mutant::active(Mutant::OldNodesNotStopped));
             let (stopped, missing): (Vec<_>, Vec<_>) = lost.partition(|node| node.stopped);
             all.extend(missing.iter().map(|node| node.member.address.clone()));
-            let removed = side
+            let removed = local
                 .state
                 .nodes
                 .iter()
@@ -180,10 +180,10 @@ impl Rivals {
                 card.majority.clear();
             }
         }
-        self.with_side(|side| {
-            let orders = side.lost_clusters().map(|(id, lost)| (id, lost.orders.clone()));
+        self.with_local_cluster(|local| {
+            let orders = local.lost_clusters().map(|(id, lost)| (id, lost.orders.clone()));
             card.orders = orders.take(NODES_MAX).collect();
-            card.claims = Claim::all(side.state);
+            card.claims = Claim::all(local.state);
         });
         self.memory.lock().add_to(&mut card.claims);
         card
@@ -192,8 +192,8 @@ impl Rivals {
     /// Calls an address once a second, or twice if a lost node is missing there.
     pub(super) async fn keep_calling(self: Arc<Self>, address: Address) {
         loop {
-            let missing = self.with_side(|side| {
-                let mut nodes = side.lost_clusters().flat_map(|(_, lost)| lost.missing());
+            let missing = self.with_local_cluster(|local| {
+                let mut nodes = local.lost_clusters().flat_map(|(_, lost)| lost.missing());
                 nodes.find(|(_, node)| node.address == address).map(|(_, node)| node.fingerprint)
             });
             let pause = missing.map_or(CALL_INTERVAL, |_| self.context.times.hello_interval);
@@ -205,7 +205,7 @@ impl Rivals {
         let body = codec::encode(&self.card().await).ok()?;
         let hear = async |key, card| {
             let address = address.to_owned();
-            self.hear(key, Card { address, ..card }).await;
+            self.on_announcement(key, Card { address, ..card }).await;
         };
         // Returns the key of a node that knows no cards.
         let refused = async {
@@ -252,7 +252,7 @@ impl Rivals {
         if let Some(ip) = ip {
             card.address = SocketAddr::new(ip.to_canonical(), card.address.port()).into();
         }
-        self.hear(key, card).await;
+        self.on_announcement(key, card).await;
         codec::encode(&self.card().await).map_err(not_handled)
     }
 }

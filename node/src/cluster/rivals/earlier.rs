@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Level, PublicKeyHash};
 
 use super::Rivals;
-use super::rule::Side;
+use super::rule::LocalCluster;
 use crate::cluster::peer_server::not_handled;
 use crate::hello::card::{Card, Claim};
 use crate::peers::transport::{CallError, RequestKind};
@@ -40,40 +40,40 @@ impl Message {
 impl Rivals {
     /// Sends the message to a node that has refused a card, and returns what its card would say.
     pub(super) async fn call_earlier(&self, address: &str, key: Fingerprint) -> Option<Card> {
-        let lost = self.with_side(|side| side.lost(key).map(|(id, _)| id));
+        let lost = self.with_local_cluster(|local| local.lost(key).map(|(id, _)| id));
         let own = self.card().await;
         let body = codec::encode(&Message::about(lost.or(own.cluster)?, &own)).ok()?;
         let (again, answer) = self.call_stranger(address, RequestKind::Stop, body).await?;
         // The first builds do not answer even this.
         let message = answer.ok().and_then(|answer| codec::decode(&answer.body).ok());
-        (again == key).then(|| self.with_side(|side| self.as_card(side, key, message)))
+        (again == key).then(|| self.with_local_cluster(|local| self.as_card(local, key, message)))
     }
 
     pub(super) async fn answer_earlier(self: &Arc<Self>, key: Fingerprint, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let message: Message = codec::decode(body).map_err(not_handled)?;
         let cluster = message.cluster;
-        let card = self.with_side(|side| self.as_card(side, key, Some(message)));
-        self.hear(key, card).await;
+        let card = self.with_local_cluster(|local| self.as_card(local, key, Some(message)));
+        self.on_announcement(key, card).await;
         codec::encode(&Message::about(cluster, &self.card().await)).map_err(not_handled)
     }
 
     /// A lost node that runs counts as if it had all keys, and reached the other lost nodes that run.
-    fn as_card(&self, side: &Side<'_>, sender: Fingerprint, message: Option<Message>) -> Card {
+    fn as_card(&self, local: &LocalCluster<'_>, sender: Fingerprint, message: Option<Message>) -> Card {
         let (mut card, mut signed) = (Card::default(), None);
         if let Some(message) = message {
             card.orders.insert(message.cluster, message.orders);
             signed = message.stopped;
         }
-        let Some((id, lost)) = side.lost(sender) else {
+        let Some((id, lost)) = local.lost(sender) else {
             return card;
         };
         let own = lost.nodes.values().find(|it| it.member.fingerprint == sender);
         card.address = own.map(|it| it.member.address.clone()).unwrap_or_default();
-        (card.cluster, card.claims) = (Some(id), Claim::all(side.state));
+        (card.cluster, card.claims) = (Some(id), Claim::all(local.state));
         if let Some(signed) = signed {
             card.stopped.insert(sender);
             let claims = signed.into_iter().filter_map(|(key, chain, level)| {
-                let ours = Claim::of(key, side.state.keys.get(&key)?, Some(chain))?;
+                let ours = Claim::of(key, local.state.keys.get(&key)?, Some(chain))?;
                 let highest = Some(level);
                 Some(Claim { highest, ..ours })
             });
@@ -81,9 +81,9 @@ impl Rivals {
             return card;
         }
         let running = self
-            .own_cards(side)
+            .own_cards(local)
             .into_iter()
-            .filter(|met| met.card.stopped.is_empty() && side.lost(met.sender).is_some_and(|(of, _)| of == id));
+            .filter(|met| met.card.stopped.is_empty() && local.lost(met.sender).is_some_and(|(of, _)| of == id));
         card.majority = running.map(|met| met.sender).chain([sender]).collect();
         // A backup has removed nodes without their keys.
         let voters = lost.nodes.values().filter(|it| it.member.fingerprint != Fingerprint::default());

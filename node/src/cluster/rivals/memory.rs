@@ -13,9 +13,9 @@ use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
 use super::Rivals;
-use crate::cluster::{Cluster, some};
+use crate::cluster::{Cluster, rotating_batch};
 use crate::hello::card::{Claim, LastSigned};
-use crate::hello::{Noted, SigningHistory};
+use crate::hello::{SignatureRecord, SigningHistory};
 
 /// How often the file is written.
 const MINUTE: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ const CALLED_MINUTES: u32 = 30 * 24 * 60;
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    signed: BTreeMap<(PublicKeyHash, ChainId), ((LevelRound, Kind), Noted)>,
+    signed: BTreeMap<(PublicKeyHash, ChainId), ((LevelRound, Kind), SignatureRecord)>,
     called_minutes: BTreeMap<Member, u32>,
 }
 
@@ -54,7 +54,7 @@ impl Memory {
     }
 
     /// Keeps a signature if it is the last one. Returns whether it is the first of its era.
-    fn note(&mut self, noted: Noted) -> bool {
+    fn note(&mut self, noted: SignatureRecord) -> bool {
         let Some(message) = noted.last.message() else {
             return false;
         };
@@ -134,8 +134,8 @@ impl Rivals {
         let turn = usize::try_from((self.context.clock)().as_secs()).unwrap_or_default();
         let memory = self.memory.lock();
         SigningHistory {
-            signed: some(memory.signed.values(), turn).map(|(_, noted)| noted.clone()).collect(),
-            called_minutes: some(memory.called_minutes.iter(), turn)
+            signed: rotating_batch(memory.signed.values(), turn).map(|(_, noted)| noted.clone()).collect(),
+            called_minutes: rotating_batch(memory.called_minutes.iter(), turn)
                 .map(|(node, minutes)| (node.clone(), *minutes))
                 .collect(),
         }
@@ -156,7 +156,7 @@ impl Cluster {
             state.keys.get(&last.key)?.generation.checked_add(nodes)
         });
         let era = era.unwrap_or_default();
-        if self.0.rivals.memory.lock().note(Noted { last, era }) {
+        if self.0.rivals.memory.lock().note(SignatureRecord { last, era }) {
             self.0.rivals.news.notify_one();
         }
     }

@@ -36,18 +36,18 @@ pub use self::calling::card_at;
 pub(super) use self::calling::run;
 use self::memory::Memory;
 pub(super) use self::memory::keep;
-use self::rule::Side;
+use self::rule::LocalCluster;
 pub(crate) use self::rule::proven;
 use super::{Cluster, Context, LeaderMonitor, after};
-use crate::config::{DISTANCE_MAX, stretch};
+use crate::config::{RTT_MAX, plus_round_trips};
 use crate::hello::card::{CLAIMS_MAX, Card, Claim, LastSigned};
-use crate::hello::{Extensions, Met};
+use crate::hello::{Extensions, VerifiedAnnouncement};
 use crate::peers::peer_table::PeerState;
 use crate::request::reply::{Failed, Refused};
 
 /// The time in which a node gets a card from each node that calls it. A call needs three round trips, and nobody has
 /// measured the distance between two clusters.
-pub(super) const MEETING_TIME: Duration = stretch(Duration::from_secs(2), 3, DISTANCE_MAX);
+pub(super) const MEETING_TIME: Duration = plus_round_trips(Duration::from_secs(2), 3, RTT_MAX);
 
 /// The maximum number of cards that a node keeps. Those that weigh least go first.
 const KEPT_MAX: usize = 16;
@@ -63,7 +63,7 @@ pub(super) struct Rivals {
     context: Arc<Context>,
     leader_monitor: Arc<LeaderMonitor>,
     /// The last card of each node.
-    cards: Mutex<BTreeMap<Fingerprint, Kept>>,
+    cards: Mutex<BTreeMap<Fingerprint, CachedAnnouncement>>,
     /// By key, chain and first level.
     gave_way: Mutex<BTreeMap<(PublicKeyHash, ChainId, Level), LeftOut>>,
     memory: Mutex<Memory>,
@@ -79,19 +79,19 @@ pub(super) struct Rivals {
 type LeftOut = (BTreeSet<Level>, Instant);
 
 #[derive(Debug)]
-struct Kept {
-    met: Arc<Met>,
+struct CachedAnnouncement {
+    met: Arc<VerifiedAnnouncement>,
     /// When it came, and its verdict then.
     at: Instant,
     weight: Option<Verdict>,
 }
 
-impl Met {
-    fn weight(&self, side: &Side<'_>) -> Option<Verdict> {
+impl VerifiedAnnouncement {
+    fn weight(&self, local: &LocalCluster<'_>) -> Option<Verdict> {
         let Self { sender, card } = self;
         let claims = card.claims.iter();
-        let verdicts = claims.filter_map(|claim| side.weigh(*sender, card, claim));
-        let handover = side.handover(*sender, card).map(|_| Verdict::Close);
+        let verdicts = claims.filter_map(|claim| local.worst_verdict(*sender, card, claim));
+        let handover = local.handover(*sender, card).map(|_| Verdict::Close);
         verdicts.chain(handover).max()
     }
 }
@@ -126,7 +126,7 @@ impl Rivals {
     }
 
     /// Calls `read` with this side of a meeting. After a start, its state includes the entries that are not applied yet.
-    fn with_side<T>(&self, read: impl FnOnce(&Side<'_>) -> T) -> T {
+    fn with_local_cluster<T>(&self, read: impl FnOnce(&LocalCluster<'_>) -> T) -> T {
         let me = self.context.data_dir.fingerprint();
         let (cluster, members, trusted) = {
             let view = self.context.view.borrow();
@@ -139,7 +139,7 @@ impl Rivals {
             let trusted = trusted.map(|(_, key)| key).chain([me]).collect();
             (view.cluster, members.map(|(_, key)| key).collect(), trusted)
         };
-        let read = |state: &State| read(&Side { cluster, state, me, members, trusted });
+        let read = |state: &State| read(&LocalCluster { cluster, state, me, members, trusted });
         let Some(raft_node) = self.context.raft_node.get() else {
             return read(&State::default());
         };
@@ -149,21 +149,21 @@ impl Rivals {
     }
 
     /// Takes the card of the node with this key.
-    async fn hear(self: &Arc<Self>, sender: Fingerprint, mut card: Card) {
-        if let Some(order) = self.with_side(|side| side.order(&card).cloned()) {
+    async fn on_announcement(self: &Arc<Self>, sender: Fingerprint, mut card: Card) {
+        if let Some(order) = self.with_local_cluster(|local| local.order(&card).cloned()) {
             self.begin_to_stop(order);
         }
         if self.order.get().is_some() {
-            return self.hear_when_stopped(sender, &card).await;
+            return self.on_announcement_when_stopped(sender, &card).await;
         }
         if card.cluster.is_none() {
             return;
         }
-        self.with_side(|side| {
-            side.verify(sender, &mut card);
-            let (met, mut cards) = (Arc::new(Met { sender, card }), self.cards.lock());
-            let (at, weight) = (Instant::now(), met.weight(side));
-            let before = cards.insert(sender, Kept { met, at, weight });
+        self.with_local_cluster(|local| {
+            local.verify(sender, &mut card);
+            let (met, mut cards) = (Arc::new(VerifiedAnnouncement { sender, card }), self.cards.lock());
+            let (at, weight) = (Instant::now(), met.weight(local));
+            let before = cards.insert(sender, CachedAnnouncement { met, at, weight });
             if weight >= Some(Verdict::GiveWay) && weight != before.and_then(|it| it.weight) {
                 self.news.notify_one();
             }
@@ -175,15 +175,15 @@ impl Rivals {
     }
 
     /// Returns the cards that this node has just got, and the proofs that still wait for their entry.
-    fn own_cards(&self, side: &Side<'_>) -> Vec<Arc<Met>> {
+    fn own_cards(&self, local: &LocalCluster<'_>) -> Vec<Arc<VerifiedAnnouncement>> {
         let mut cards = self.cards.lock();
-        cards.retain(|_, kept| kept.at.elapsed() < MEETING_TIME || kept.met.weight(side) >= Some(Verdict::Disable));
+        cards.retain(|_, kept| kept.at.elapsed() < MEETING_TIME || kept.met.weight(local) >= Some(Verdict::Disable));
         cards.values().map(|kept| Arc::clone(&kept.met)).collect()
     }
 
     /// Calls `read` with the cards of this node and of its peers. Returns the default if there are none.
-    fn with_cards<T: Default>(&self, read: impl FnOnce(&Side<'_>, &[Arc<Met>]) -> T) -> T {
-        let mut cards: Vec<Arc<Met>> = {
+    fn with_cards<T: Default>(&self, read: impl FnOnce(&LocalCluster<'_>, &[Arc<VerifiedAnnouncement>]) -> T) -> T {
+        let mut cards: Vec<Arc<VerifiedAnnouncement>> = {
             let view = self.context.view.borrow();
             let peers = view.peers.values().filter(|peer| peer.liveness(&self.context.times).is_responsive());
             peers
@@ -195,22 +195,22 @@ impl Rivals {
         if cards.is_empty() && self.cards.lock().is_empty() {
             return T::default();
         }
-        self.with_side(|side| {
-            cards.extend(self.own_cards(side));
-            read(side, &cards)
+        self.with_local_cluster(|local| {
+            cards.extend(self.own_cards(local));
+            read(local, &cards)
         })
     }
 
     /// Adds the last signatures to a hello, and the claims that weigh most.
     pub(super) fn add_rivals(&self, extensions: &mut Extensions) {
         extensions.signing_history = Some(self.history_batch());
-        extensions.announcements = self.with_side(|side| {
-            let (mut cards, mut room) = (self.own_cards(side), 0..CLAIMS_MAX);
-            cards.sort_by_cached_key(|met| Reverse(met.weight(side)));
+        extensions.announcements = self.with_local_cluster(|local| {
+            let (mut cards, mut room) = (self.own_cards(local), 0..CLAIMS_MAX);
+            cards.sort_by_cached_key(|met| Reverse(met.weight(local)));
             let passed = cards.iter().filter_map(|met| {
-                let (mut passed, mut light) = (Met::clone(met), 0..PASSED_MAX);
+                let (mut passed, mut light) = (VerifiedAnnouncement::clone(met), 0..PASSED_MAX);
                 passed.card.claims.retain(|claim| {
-                    let verdict = side.weigh(met.sender, &met.card, claim);
+                    let verdict = local.worst_verdict(met.sender, &met.card, claim);
                     verdict.is_some_and(|it| it >= Verdict::GiveWay || light.next().is_some()) && room.next().is_some()
                 });
                 (!passed.card.claims.is_empty()).then(|| Arc::new(passed))
@@ -221,11 +221,11 @@ impl Rivals {
 
     /// Returns the rival that weighs most for a key on a chain.
     fn rival(&self, key: PublicKeyHash, chain: ChainId) -> Option<Rival> {
-        self.with_cards(|side, cards| {
+        self.with_cards(|local, cards| {
             let rivals = cards.iter().filter_map(|met| {
                 let claim = met.card.claim(key, Some(chain))?;
                 Some(Rival {
-                    verdict: side.verdict((met.sender, &met.card), claim, Some(chain))?,
+                    verdict: local.verdict((met.sender, &met.card), claim, Some(chain))?,
                     address: met.card.address.clone(),
                     key,
                 })
@@ -241,7 +241,7 @@ impl Cluster {
         let rivals = &self.0.rivals;
         let chain = message.chain();
         let level = message.level_round().level;
-        let end = after(self.stretch(rivals.context.times.leader_wait, 3));
+        let end = after(self.plus_round_trips(rivals.context.times.leader_wait, 3));
         while let Some(rival) = rivals.rival(key, chain).filter(|it| it.verdict >= Verdict::GiveWay) {
             let (is_leader, leader) = {
                 let view = rivals.context.view.borrow();
@@ -251,7 +251,7 @@ impl Cluster {
                 return Err(Failed::NotLeader { leader });
             }
             if rival.verdict == Verdict::GiveWay {
-                let ours = rivals.with_side(|side| Claim::of(key, side.state.keys.get(&key)?, Some(chain)));
+                let ours = rivals.with_local_cluster(|local| Claim::of(key, local.state.keys.get(&key)?, Some(chain)));
                 return match ours.is_some_and(|ours| rivals.gives_way(&ours, chain, level)) {
                     true => Err(rival.into()),
                     false => Ok(()),
@@ -278,10 +278,10 @@ impl Cluster {
 
     /// Returns the signatures on cards that may prove another signer, with the address of each sender.
     pub(crate) fn proofs(&self) -> Vec<(Address, LastSigned)> {
-        self.0.rivals.with_cards(|side, cards| {
+        self.0.rivals.with_cards(|local, cards| {
             let proofs = cards.iter().flat_map(|met| {
-                let Met { sender, card } = &**met;
-                let is_proof = |claim: &&Claim| side.weigh(*sender, card, claim) == Some(Verdict::Disable);
+                let VerifiedAnnouncement { sender, card } = &**met;
+                let is_proof = |claim: &&Claim| local.worst_verdict(*sender, card, claim) == Some(Verdict::Disable);
                 let claims = card.claims.iter().filter(is_proof);
                 let proofs = claims.filter_map(|claim| Some((card.address.clone(), claim.last.clone()?)));
                 proofs.collect::<Vec<_>>()

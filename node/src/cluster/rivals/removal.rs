@@ -13,7 +13,7 @@ use rules::state::NodeStatus;
 use status::{RemovalReport, Verdict};
 
 use super::Rivals;
-use super::rule::Side;
+use super::rule::LocalCluster;
 use crate::cluster::Cluster;
 use crate::hello::card::Card;
 
@@ -23,7 +23,7 @@ impl Rivals {
     pub(in crate::cluster) fn address_to_confirm_removal(&self, peer: Fingerprint) -> Option<Address> {
         let announcement = Arc::clone(&self.cards.lock().get(&peer)?.met);
         let card = &announcement.card;
-        if !self.with_side(|side| omits_this_node(side, card)) {
+        if !self.with_local_cluster(|local| omits_this_node(local, card)) {
             return None;
         }
 
@@ -36,13 +36,13 @@ impl Rivals {
 impl Cluster {
     /// Returns the best supported claim that this node was removed, unless this node has a quorum.
     pub(crate) fn removal_report(&self) -> Option<RemovalReport> {
-        let report = self.0.rivals.with_cards(|side, announcements| {
+        let report = self.0.rivals.with_cards(|local, announcements| {
             announcements
                 .iter()
-                .filter(|announcement| claims_removal(side, &announcement.card))
+                .filter(|announcement| claims_removal(local, &announcement.card))
                 .map(|announcement| RemovalReport {
                     address: announcement.card.address.clone(),
-                    has_newer_signature: announcement.weight(side) == Some(Verdict::Disable),
+                    has_newer_signature: announcement.weight(local) == Some(Verdict::Disable),
                 })
                 .max_by_key(|report| report.has_newer_signature)
         })?;
@@ -53,19 +53,19 @@ impl Cluster {
     }
 }
 
-fn omits_this_node(side: &Side<'_>, card: &Card) -> bool {
-    card.cluster == side.cluster && card.members.values().all(|member| member.fingerprint != side.me)
+fn omits_this_node(local: &LocalCluster<'_>, card: &Card) -> bool {
+    card.cluster == local.cluster && card.members.values().all(|member| member.fingerprint != local.me)
 }
 
 /// Returns whether an announcement describes a later membership of this cluster that works without this node.
-pub(super) fn claims_removal(side: &Side<'_>, card: &Card) -> bool {
-    let Some((own_id, own)) = side.state.nodes.iter().find(|(_, node)| node.member.fingerprint == side.me) else {
+pub(super) fn claims_removal(local: &LocalCluster<'_>, card: &Card) -> bool {
+    let Some((own_id, own)) = local.state.nodes.iter().find(|(_, node)| node.member.fingerprint == local.me) else {
         return false;
     };
 
     // Node ids only grow, which tells a later membership from one that was restored from before this node joined.
     let is_later = own.status != NodeStatus::Joining && card.members.keys().any(|id| id > own_id);
-    is_later && omits_this_node(side, card) && !card.majority.is_empty()
+    is_later && omits_this_node(local, card) && !card.majority.is_empty()
 }
 
 #[cfg(test)]
@@ -93,7 +93,10 @@ mod tests {
     fn claims_removal_of_node_4(status: NodeStatus, card: &Card) -> bool {
         let me = member(4).fingerprint;
         let state = State { nodes: [(4, NodeRecord { member: member(4), status })].into(), ..State::default() };
-        claims_removal(&Side { cluster: CLUSTER, state: &state, me, members: [me].into(), trusted: [me].into() }, card)
+        claims_removal(
+            &LocalCluster { cluster: CLUSTER, state: &state, me, members: [me].into(), trusted: [me].into() },
+            card,
+        )
     }
 
     #[test]

@@ -77,7 +77,7 @@ impl Rivals {
     }
 
     /// Adds the report of a member to that of this node. The new cluster may not reach that member.
-    pub(super) async fn hear_when_stopped(&self, sender: Fingerprint, card: &Card) {
+    pub(super) async fn on_announcement_when_stopped(&self, sender: Fingerprint, card: &Card) {
         let own = self.card().await;
         let is_member = own.members.values().any(|it| it.fingerprint == sender);
         if is_member && !own.stopped.is_empty() && !card.stopped.is_empty() {

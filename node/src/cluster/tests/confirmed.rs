@@ -15,7 +15,7 @@ async fn a_confirmed_node_has_applied_every_grant_r42() {
         let granted = world.advance(level, 1).await;
         assert!(matches!(granted, GrantDecision::Grant(_)), "{granted:?}");
         for (id, node) in &world.nodes {
-            node.confirm(soon()).await.unwrap();
+            node.read_barrier(soon()).await.unwrap();
             let state = node.replica().unwrap().state();
             let watermarks = state.keys[&world.pkh()].watermarks.values();
             let highest = watermarks.map(|watermark| watermark.level_round.level.get()).max();
@@ -33,5 +33,5 @@ async fn a_node_without_a_majority_confirms_nothing() {
         world.stop(id).await;
     }
     let until = Instant::now() + Duration::from_millis(500);
-    assert!(world.nodes[&last].confirm(until).await.is_err());
+    assert!(world.nodes[&last].read_barrier(until).await.is_err());
 }

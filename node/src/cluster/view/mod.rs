@@ -13,7 +13,7 @@ use status::Stuck;
 use tokio::time::Instant;
 
 use super::{Capabilities, StateCheck, shares};
-use crate::config::{Times, stretch};
+use crate::config::{Times, plus_round_trips};
 use crate::peers::peer_table::{Liveness, PeerState};
 
 /// What this node knows of its cluster now. It may be old, so it never permits a signature.
@@ -66,9 +66,9 @@ pub struct View {
 
 impl View {
     /// Returns a time that is meant for a local network, plus some round trips to the farthest member.
-    pub(crate) fn stretch(&self, time: Duration, trips: u32) -> Duration {
-        let distance = self.peers.values().map(PeerState::distance).max();
-        stretch(time, trips, distance.unwrap_or_default())
+    pub(crate) fn plus_round_trips(&self, time: Duration, trips: u32) -> Duration {
+        let rtt = self.peers.values().map(PeerState::rtt).max();
+        plus_round_trips(time, trips, rtt.unwrap_or_default())
     }
 
     /// Returns whether this node is stuck.
@@ -99,7 +99,7 @@ impl View {
     pub fn followed_leader(&self, times: &Times) -> Option<u64> {
         let leader = self.leader?;
         let is_followed = if self.me == Some(leader) {
-            let limit = self.stretch(times.election_max.saturating_mul(2), 4);
+            let limit = self.plus_round_trips(times.election_max.saturating_mul(2), 4);
             // The only voter is a majority, and nobody acknowledges its heartbeats.
             self.voters.len() == 1 || self.quorum_ack_at.is_some_and(|at| at.elapsed() < limit)
         } else {
@@ -225,7 +225,7 @@ impl View {
         successors.retain(|id, _| {
             // A hello is not enough: the last one of the previous leader may be younger than this leadership.
             let acked_at = self.acked_at.get(id);
-            let limit = self.stretch(times.election_max, 3);
+            let limit = self.plus_round_trips(times.election_max, 3);
             let follows = acked_at.is_some_and(|at| at.elapsed() < limit) && !self.stuck.contains_key(id);
             follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
         });

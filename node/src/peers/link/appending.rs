@@ -83,7 +83,7 @@ impl Sender {
         }
         loop {
             let has_room =
-                self.on_the_way.len() < ON_THE_WAY_MAX && self.entries <= SMALL_MAX && self.link.distance() >= FAR;
+                self.on_the_way.len() < ON_THE_WAY_MAX && self.entries <= SMALL_MAX && self.link.rtt() >= FAR;
             let next = async {
                 self.link.log.grows_beyond(self.last).await;
                 self.requests.next().await
@@ -108,7 +108,7 @@ impl Sender {
         let next = LogId::new(acked.leader_id, acked.index.checked_add(1)?);
         // Openraft would take a conflict within the message for a sign that the peer follows this leader.
         let is_step = |before: LogId| next.index < before.index && before <= voted;
-        let is_worth = self.link.distance() >= FAR
+        let is_worth = self.link.rtt() >= FAR
             && voted.index.saturating_sub(next.index) <= LEFT_OUT_MAX
             && !mutant::active(Mutant::SearchNotEnded);
         let conflict = match mutant::active(Mutant::SearchConfirmsLeader) {
@@ -166,8 +166,8 @@ impl Sender {
 }
 
 impl Link {
-    fn distance(&self) -> Duration {
-        self.clients.peers.read(self.target, PeerState::distance)
+    fn rtt(&self) -> Duration {
+        self.clients.peers.read(self.target, PeerState::rtt)
     }
 
     /// Sends one message. If it `is_early`, the one before it has no response yet.
@@ -194,9 +194,9 @@ impl Link {
     /// far peer hears its leader as often as a near one, and TCP notices a lost packet sooner.
     async fn repeat(&self, heartbeat: Option<Request>) -> Infallible {
         let (interval, since) = (self.clients.heartbeat, Instant::now());
-        if let Some(heartbeat) = heartbeat.filter(|_| self.distance() > interval) {
+        if let Some(heartbeat) = heartbeat.filter(|_| self.rtt() > interval) {
             sleep(interval).await;
-            while since.elapsed() < self.distance() {
+            while since.elapsed() < self.rtt() {
                 let _ignored = tokio::join!(self.append(heartbeat.clone(), interval), sleep(interval));
             }
         }

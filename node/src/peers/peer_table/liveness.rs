@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::{Times, stretch};
+use crate::config::{Times, plus_round_trips};
 
 /// How recently a peer was heard from, ordered from best to worst.
 ///
@@ -27,9 +27,9 @@ impl Liveness {
     pub(super) fn of(age: Option<Duration>, rtt: Duration, times: &Times) -> Self {
         let timeout = times.peer_timeout();
         match age {
-            Some(age) if age < stretch(timeout, 1, rtt) => Self::Fresh,
+            Some(age) if age < plus_round_trips(timeout, 1, rtt) => Self::Fresh,
             Some(age) if age < timeout.saturating_mul(2) => Self::Late,
-            Some(age) if age < stretch(timeout.saturating_mul(2), 1, rtt) => Self::Overdue,
+            Some(age) if age < plus_round_trips(timeout.saturating_mul(2), 1, rtt) => Self::Overdue,
             Some(age) if age <= timeout.saturating_mul(3) => Self::Unresponsive,
             Some(_) | None => Self::Silent,
         }

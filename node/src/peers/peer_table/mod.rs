@@ -10,8 +10,8 @@
 //! counter than an earlier one.
 
 mod liveness;
+mod outage_log;
 mod peer_state;
-mod silence;
 #[cfg(test)]
 mod tests;
 
@@ -109,7 +109,7 @@ impl PeerTable {
         let trust = self.check(state, peer, cluster, hello, leadership);
         let before = state.logged.replace((hello.boot, discriminant(&trust)));
         let is_new = before != state.logged;
-        let is_silent = state.silence.logged;
+        let is_silent = state.outage_log.logged;
         match trust.reason() {
             None => state.trust(received),
             Some(reason) => state.distrust(hello.boot, reason),
@@ -314,7 +314,7 @@ impl PeerTable {
         let before = state.reported.take();
         state.reported = Some(ReportedTrust::now(trust, before, self.0.timeout));
         let boot = state.trusted.map(|boot| boot.counter);
-        state.silence.record_answer(peer, boot);
+        state.outage_log.record_answer(peer, boot);
         let answered = state.trusted.filter(|_| state.trusts_this_node());
         let before = std::mem::replace(&mut state.answered, answered);
         drop(peers);
@@ -337,7 +337,7 @@ impl PeerTable {
         let mut peers = self.0.peers.lock();
         let state = peers.entry(peer).or_default();
         let timeout = self.0.timeout;
-        state.silence.record_failure(peer, &error, timeout);
+        state.outage_log.record_failure(peer, &error, timeout);
         state.call_error = Some(error);
     }
 

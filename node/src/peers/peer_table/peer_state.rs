@@ -11,9 +11,9 @@ use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use tokio::time::Instant;
 
-use super::silence::Silence;
+use super::outage_log::OutageLog;
 use super::{LeaderPosition, Liveness, ReceivedHello, end_of_log};
-use crate::config::{DISTANCE_MAX, Times};
+use crate::config::{RTT_MAX, Times};
 use crate::hello::{DecodeErrors, Extensions, Tag};
 use crate::peers::trust::{PeerTrust, ReportedTrust};
 
@@ -56,7 +56,7 @@ pub struct PeerState {
     /// A boot that went back in time while it was trusted, and what showed that.
     pub(super) restored: Option<(Boot, String)>,
     pub(super) logged: Option<(Boot, Discriminant<PeerTrust>)>,
-    pub(super) silence: Silence,
+    pub(super) outage_log: OutageLog,
     /// The malformed extensions of the trusted boot that have already been logged.
     malformed: BTreeSet<Tag>,
 }
@@ -68,7 +68,7 @@ impl PeerState {
     }
 
     pub(crate) fn liveness(&self, times: &Times) -> Liveness {
-        Liveness::of(self.age(), self.distance(), times)
+        Liveness::of(self.age(), self.rtt(), times)
     }
 
     /// Returns how long the last exchange of hellos took.
@@ -77,7 +77,7 @@ impl PeerState {
     }
 
     /// Returns the usual round trip, without the exchanges that lost a packet or had to connect.
-    pub fn round_trip(&self) -> Duration {
+    pub fn uncapped_rtt(&self) -> Duration {
         let mut times = Vec::from_iter(self.round_trips.iter().copied());
         times.sort_unstable();
         let median = times.get(times.len().saturating_sub(1) / 2);
@@ -85,8 +85,8 @@ impl PeerState {
     }
 
     /// Returns the round trip that is added to time limits.
-    pub fn distance(&self) -> Duration {
-        self.round_trip().min(DISTANCE_MAX)
+    pub fn rtt(&self) -> Duration {
+        self.uncapped_rtt().min(RTT_MAX)
     }
 
     /// Returns whether the last exchanges all took longer than `limit`.

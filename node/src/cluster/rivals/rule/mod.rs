@@ -39,7 +39,7 @@ const LOST_NODES_MAX: usize = 64;
 
 /// This side of a meeting.
 #[derive(Debug)]
-pub(super) struct Side<'a> {
+pub(super) struct LocalCluster<'a> {
     pub(super) cluster: Option<[u8; 16]>,
     pub(super) state: &'a State,
     /// The key of this node.
@@ -49,7 +49,7 @@ pub(super) struct Side<'a> {
     pub(super) trusted: BTreeSet<Fingerprint>,
 }
 
-impl Side<'_> {
+impl LocalCluster<'_> {
     /// Row 1: returns the order on a card, if a key of this cluster has signed it.
     pub(super) fn order<'c>(&self, card: &'c Card) -> Option<&'c Orders> {
         let orders = card.orders.get(&self.cluster?)?;
@@ -131,7 +131,7 @@ impl Side<'_> {
     }
 
     /// Returns the verdict that weighs most for a claim.
-    pub(super) fn weigh(&self, sender: Fingerprint, card: &Card, claim: &Claim) -> Option<Verdict> {
+    pub(super) fn worst_verdict(&self, sender: Fingerprint, card: &Card, claim: &Claim) -> Option<Verdict> {
         let verdicts = self.chains_of(card, claim);
         verdicts.filter_map(|chain| self.verdict((sender, card), claim, chain)).max()
     }

@@ -70,9 +70,15 @@ impl<'a> One<'a> {
         self
     }
 
-    fn side(&self) -> Side<'_> {
+    fn local(&self) -> LocalCluster<'_> {
         let me = member(self.number).fingerprint;
-        Side { cluster: Some([self.number; 16]), state: &self.state, me, members: [me].into(), trusted: [me].into() }
+        LocalCluster {
+            cluster: Some([self.number; 16]),
+            state: &self.state,
+            me,
+            members: [me].into(),
+            trusted: [me].into(),
+        }
     }
 
     fn card(&self) -> Card {
@@ -91,13 +97,13 @@ impl<'a> One<'a> {
     }
 
     fn hears(&self, card: Card) -> Option<Verdict> {
-        hears(&self.side(), card)
+        hears(&self.local(), card)
     }
 }
 
-fn hears(side: &Side<'_>, mut card: Card) -> Option<Verdict> {
-    side.verify(card.members[&1].fingerprint, &mut card);
-    side.weigh(card.members[&1].fingerprint, &card, &card.claims[0])
+fn hears(local: &LocalCluster<'_>, mut card: Card) -> Option<Verdict> {
+    local.verify(card.members[&1].fingerprint, &mut card);
+    local.worst_verdict(card.members[&1].fingerprint, &card, &card.claims[0])
 }
 
 fn secret() -> SecretKey {
@@ -109,9 +115,9 @@ fn only_an_enrolled_key_orders_a_stop_r12() {
     let (key, other) = (secret(), secret());
     let lost = One::new(THEIRS, &key, 10);
     let card = |key| One::new(OURS, key, 10).recovered(true).card();
-    assert!(lost.side().order(&card(&key)).is_some());
-    assert!(lost.side().order(&card(&other)).is_none());
-    assert!(One::new(7, &key, 10).side().order(&card(&key)).is_none());
+    assert!(lost.local().order(&card(&key)).is_some());
+    assert!(lost.local().order(&card(&other)).is_none());
+    assert!(One::new(7, &key, 10).local().order(&card(&key)).is_none());
 }
 
 #[test]
@@ -120,19 +126,19 @@ fn a_handover_holds_the_key_until_it_is_recorded_r12() {
     let mut ours = One::new(OURS, &key, 10).recovered(true);
     let mut card = One::new(THEIRS, &key, 1).signed(20).card();
     let sender = member(THEIRS).fingerprint;
-    assert_eq!(ours.side().handover(sender, &card), None, "it still runs");
+    assert_eq!(ours.local().handover(sender, &card), None, "it still runs");
     card.stopped.insert(sender);
     card.members.insert(2, member(7));
-    assert_eq!(ours.side().handover(member(7).fingerprint, &card), None, "a stranger");
+    assert_eq!(ours.local().handover(member(7).fingerprint, &card), None, "a stranger");
     assert_eq!(ours.hears(card.clone()), Some(Verdict::Close));
 
-    let action = rules::command::Action::Command(ours.side().handover(sender, &card).unwrap());
+    let action = rules::command::Action::Command(ours.local().handover(sender, &card).unwrap());
     ours.state.format = 2;
     rules::apply(&mut ours.state, &rules::command::Proposal { at_s: 0, action });
     assert_eq!(ours.key().highest(CHAIN).unwrap().level, level(20));
     let missing: Vec<_> = ours.state.lost_clusters[&[THEIRS; 16]].missing().collect();
     assert_eq!(missing, [(2, &member(7))]);
-    assert_eq!(ours.side().handover(sender, &card), None);
+    assert_eq!(ours.local().handover(sender, &card), None);
     assert_eq!(ours.hears(card), None);
 }
 
@@ -180,7 +186,7 @@ fn a_card_keeps_all_proofs_and_few_foreign_claims() {
     let foreign =
         (0..1000_u32).map(|number| Claim { chain: Some(ChainId(number.to_be_bytes())), ..card.claims[0].clone() });
     card.claims = [foreign.collect(), card.claims.clone(), card.claims.clone()].concat();
-    ours.side().verify(member(THEIRS).fingerprint, &mut card);
+    ours.local().verify(member(THEIRS).fingerprint, &mut card);
     assert_eq!(card.claims.len(), UNKNOWN_MAX + 10);
     assert_eq!(card.claims.iter().filter(|it| it.last.is_some()).count(), 10);
 }
@@ -213,15 +219,15 @@ fn a_claim_needs_an_enabled_key_and_a_majority() {
 fn a_member_is_a_rival_only_if_it_has_forgotten_this_node() {
     let key = secret();
     let ours = One::new(OURS, &key, 10).signed(20);
-    let (mut side, sender) = (ours.side(), member(THEIRS).fingerprint);
-    side.members.insert(sender);
-    let mut card = Card { cluster: side.cluster, ..One::new(THEIRS, &key, 10).card() };
-    assert_eq!(hears(&side, card.clone()), Some(Verdict::Wait));
-    side.trusted.insert(sender);
-    assert_eq!(hears(&side, card.clone()), None);
-    side.trusted.remove(&sender);
+    let (mut local, sender) = (ours.local(), member(THEIRS).fingerprint);
+    local.members.insert(sender);
+    let mut card = Card { cluster: local.cluster, ..One::new(THEIRS, &key, 10).card() };
+    assert_eq!(hears(&local, card.clone()), Some(Verdict::Wait));
+    local.trusted.insert(sender);
+    assert_eq!(hears(&local, card.clone()), None);
+    local.trusted.remove(&sender);
     card.members.insert(2, member(OURS));
-    assert_eq!(hears(&side, card), None);
+    assert_eq!(hears(&local, card), None);
 }
 
 /// Two clusters that have not signed the same level.

@@ -9,14 +9,14 @@ const TIMEOUTS: u32 = 4;
 
 /// Whether a peer answers hellos.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Silence {
+pub(super) struct OutageLog {
     /// When the first of the latest hellos failed, if none has succeeded since.
     since: Option<Instant>,
     /// The log has a line about this silence.
     pub(super) logged: bool,
 }
 
-impl Silence {
+impl OutageLog {
     /// Records that a hello failed. Logs the reason if `peer` has been silent for several timeouts.
     pub(super) fn record_failure(&mut self, peer: u64, reason: &str, timeout: Duration) {
         let since = self.since.get_or_insert_with(Instant::now);
