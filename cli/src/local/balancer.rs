@@ -13,7 +13,9 @@ use node::facts::{Roster, Server};
 use node::http_client::{self, describe};
 use node::input::foreign;
 use node::ops::load_balancers;
+use node::peers::resolver::Resolver;
 use raft_store::disk;
+use reqwest::Url;
 use reqwest::redirect::Policy;
 use rules::names::Address;
 
@@ -184,7 +186,15 @@ pub(crate) async fn roster(ops: &Address) -> Result<Roster, Option<&'static str>
 
 /// Sends a request. A load balancer of ours takes it to this `node`, if that is ready.
 pub(crate) async fn get(url: &str, node: Option<&str>) -> Result<Got, String> {
-    let http = if url.starts_with("https:") { http_client::https_builder() } else { http_client::builder() };
+    let mut http = if url.starts_with("https:") { http_client::https_builder() } else { http_client::builder() };
+
+    // Reqwest would count the DNS lookup toward the connect timeout. It replaces port 0 with the URL's port.
+    if let Some(name) = Url::parse(url).ok().as_ref().and_then(Url::domain) {
+        let resolver = Resolver::shared(&format!("{name}:0")).map_err(|error| error.to_string())?;
+        let addresses = resolver.resolve().await.map_err(|error| error.to_string())?;
+        http = http.resolve_to_addrs(name, &addresses);
+    }
+
     let asked = async {
         let http =
             http.connect_timeout(Duration::from_secs(3)).timeout(Duration::from_secs(10)).redirect(Policy::none());

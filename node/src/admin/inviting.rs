@@ -12,9 +12,8 @@ use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
 use rules::state::NodeStatus;
-use tokio::net::TcpStream;
 use tokio::sync::broadcast::Receiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::Admin;
 use crate::facts::{load, store};
@@ -22,6 +21,7 @@ use crate::keys::delivery::tokens;
 use crate::metrics::Answer;
 use crate::peers::guests::Host;
 use crate::peers::invitation::{Code, Guest, Invitation, Refusal, Visit, Welcome};
+use crate::peers::resolver;
 use crate::peers::tls_transport::key_at;
 
 /// The file with the invitation, and the key of its node. A later node in this directory does not inherit it.
@@ -183,7 +183,7 @@ impl Host for Admin {
                 Visit::Ask { address, name } => (address, name, None),
                 Visit::Arrive(Guest { name, member }) => (member.address, Some(name), Some(member.fingerprint)),
             };
-            let reached = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&*address)).await? };
+            let reached = resolver::connect(&address, CONNECT_TIMEOUT);
             reached.await.map_err(|error| Refusal::Unreachable { unreachable: error.to_string() })?;
             // The operator confirms an address, so the key must really be there.
             if fingerprint.is_some() && key_at(&address).await != fingerprint {

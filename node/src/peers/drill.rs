@@ -15,6 +15,7 @@ use tokio_rustls::{client, server};
 
 use super::addresses::Addresses;
 use super::guests::{read, write};
+use super::resolver::Resolver;
 use super::tls::{OwnKey, drill_client_config};
 use super::tls_transport::connect;
 use crate::metrics::Answer;
@@ -34,7 +35,7 @@ pub(super) async fn serve(mut stream: server::TlsStream<TcpStream>, mut answers:
     }
 }
 
-/// The answers of another node.
+/// The answers of one node.
 #[derive(Debug)]
 pub struct Answers(client::TlsStream<TcpStream>);
 
@@ -43,7 +44,8 @@ impl Answers {
     pub async fn of(node: &NodeReport, own: &NodeKey) -> io::Result<Self> {
         let config = OwnKey::new(own).and_then(|key| drill_client_config(&key, node.id, node.fingerprint));
         let config = Arc::new(config.map_err(io::Error::other)?);
-        let mut answers = Self(connect(config, &node.address, &Addresses::default(), SILENCE).await?);
+        let resolver = Resolver::shared(&node.address)?;
+        let mut answers = Self(connect(config, &resolver, &Addresses::default(), SILENCE).await?);
         answers.next().await?;
         Ok(answers)
     }

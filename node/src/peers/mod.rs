@@ -15,6 +15,7 @@ pub mod invitation;
 pub mod link;
 pub mod peer_table;
 pub mod pins;
+pub mod resolver;
 pub mod tls;
 pub mod tls_transport;
 pub mod transport;

@@ -7,18 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Shared, select_ok};
+use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use raft_store::hello::Boot;
 use raft_store::identity::{NodeKey, fingerprint_of};
 use raft_store::runtime;
 use rules::member::{Fingerprint, Member};
-use rules::names::Address;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig};
 use socket2::SockRef;
 use status::Silence;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -28,6 +27,7 @@ use super::addresses::Addresses;
 use super::connection::{Connection, set_options};
 use super::guests::SharedHost;
 use super::pins::PinSet;
+use super::resolver::{Resolver, connect_timed_out};
 use super::tls::{OwnKey, any_client_config, client_config, strangers_client_config};
 use super::transport::{
     CallError, PACKET_MAX, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
@@ -98,8 +98,12 @@ impl Transport for TlsTransport {
     }
 
     fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
-        Box::pin(async {
-            let connected = TcpStream::connect(&*member.address).await;
+        // The question is whether the process that we were connected to has exited, so no new lookup is needed.
+        let clients = self.clients.lock();
+        let addresses =
+            clients.iter().find_map(|((_, peer), client)| (peer == member).then(|| client.resolver.known()));
+        Box::pin(async move {
+            let connected = TcpStream::connect(addresses.unwrap_or_default().as_slice()).await;
             connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         })
     }
@@ -109,7 +113,7 @@ impl Transport for TlsTransport {
 #[derive(Debug)]
 pub(crate) struct PeerClient {
     tls: Arc<ClientConfig>,
-    address: Address,
+    resolver: Arc<Resolver>,
     members: Addresses,
     // Separate connections, because many requests of bakers must not delay the heartbeats.
     messages: Lane,
@@ -133,7 +137,7 @@ impl PeerClient {
     ) -> Result<Self, rustls::Error> {
         Ok(Self {
             tls: Arc::new(client_config(own_key, node, member.fingerprint)?),
-            address: member.address.clone(),
+            resolver: Resolver::new(&member.address),
             members: members.clone(),
             messages: Lane::default(),
             forwarded: Lane::default(),
@@ -152,7 +156,10 @@ impl PeerClient {
         };
         let connection = timeout_at(deadline, self.connection(lane)).await;
         let connection = connection
-            .map_err(|_elapsed| "it took too long to connect".to_owned())
+            .map_err(|_elapsed| match self.resolver.known().is_empty() {
+                true => "the DNS lookup of its name has not finished".to_owned(),
+                false => connect_timed_out().to_string(),
+            })
             .flatten()
             .map_err(CallError::NotHandled)?;
         let is_hello = request.kind == RequestKind::Hello;
@@ -179,9 +186,9 @@ impl PeerClient {
             *self.forwarded.lock() = None;
         }
         let (tls, members) = (Arc::clone(&self.tls), self.members.clone());
-        let address = self.address.clone();
+        let resolver = Arc::clone(&self.resolver);
         let connecting = async move {
-            let connected = connect(tls, &address, &members, HANDSHAKE_TIMEOUT).await;
+            let connected = connect(tls, &resolver, &members, HANDSHAKE_TIMEOUT).await;
             connected.map(Connection::open).map_err(|error| describe(&error))
         };
         let connecting = connecting.boxed().shared();
@@ -222,30 +229,24 @@ fn is_other_version(error: &io::Error) -> bool {
     tls == Some(&rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
 }
 
-/// Connects to the member at `address`. Adds all addresses of its name to `members`. TCP gets the time `limit`, and
-/// TLS then gets [`HANDSHAKE_TIMEOUT`].
+/// Connects to a node, and adds all addresses of its name to `members`. Once an address is known, TCP gets the time
+/// `limit`, and TLS then gets [`HANDSHAKE_TIMEOUT`].
 pub(super) async fn connect(
     tls: Arc<ClientConfig>,
-    address: &str,
+    resolver: &Arc<Resolver>,
     members: &Addresses,
     limit: Duration,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let too_long = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "it took too long to connect");
-    let connected = async {
-        let found: Vec<_> = lookup_host(address).await?.collect();
-        found.iter().for_each(|at| members.add(at.ip()));
-        if found.is_empty() {
-            return Err(io::Error::other("the name has no address"));
-        }
-        // All at the same time, because packets to one of them may be dropped.
-        select_ok(found.into_iter().map(|at| connect_tcp(at).boxed())).await
+    let dial = |address: SocketAddr| {
+        members.add(address.ip());
+        connect_tcp(address)
     };
-    let (tcp, _) = timeout(limit, connected).await.map_err(too_long)??;
+    let tcp = resolver.connect(limit, dial).await?;
     set_options(&tcp)?;
     // Pinned keys have no names.
     let name = ServerName::try_from("quorate").map_err(io::Error::other)?;
     let handshake = TlsConnector::from(tls).connect(name, tcp);
-    timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(too_long)?
+    timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_elapsed| connect_timed_out())?
 }
 
 async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
@@ -270,7 +271,8 @@ async fn call_stranger(
     [to_connect, to_respond]: [Duration; 2],
 ) -> Option<(Fingerprint, Result<PeerMessage, CallError>)> {
     let config = Arc::new(strangers_client_config(own_key).ok()?);
-    let stream = match connect(config, address, &Addresses::default(), to_connect).await {
+    let resolver = Resolver::shared(address).ok()?;
+    let stream = match connect(config, &resolver, &Addresses::default(), to_connect).await {
         Ok(stream) => stream,
         Err(error) if is_other_version(&error) => {
             let refused = CallError::NotHandled(OTHER_VERSION.to_owned());
@@ -297,19 +299,17 @@ pub async fn call_as_nobody(
     call_stranger(&own_key, address, PeerRequest { kind, message }, [RESPONSE_TIMEOUT; 2]).await
 }
 
-/// How long [`key_at`] waits.
+/// How long a single probe waits for a TCP connection or a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the key of any node that listens at an address.
 pub async fn key_at(address: &str) -> Option<Fingerprint> {
-    let handshake = async {
-        let own_key = OwnKey::new(&NodeKey::generate().ok()?).ok()?;
-        let config = any_client_config(&own_key).ok()?;
-        // It ends before the server has checked our key, which it does not know.
-        let others = Addresses::default();
-        let stream = connect(Arc::new(config), address, &others, RESPONSE_TIMEOUT).await.ok()?;
-        let (_, tls) = stream.get_ref();
-        Some(fingerprint_of(tls.peer_certificates()?.first()?))
-    };
-    timeout(RESPONSE_TIMEOUT, handshake).await.ok()?
+    let own_key = OwnKey::new(&NodeKey::generate().ok()?).ok()?;
+    let config = Arc::new(any_client_config(&own_key).ok()?);
+    let resolver = Resolver::shared(address).ok()?;
+
+    // The handshake completes before the server has checked our key, which it does not know.
+    let stream = connect(config, &resolver, &Addresses::default(), RESPONSE_TIMEOUT).await.ok()?;
+    let (_, tls) = stream.get_ref();
+    Some(fingerprint_of(tls.peer_certificates()?.first()?))
 }

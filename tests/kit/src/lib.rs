@@ -27,7 +27,7 @@ pub use self::requirements::{
 pub use self::wait::{CheckResult, TimedOut, wait_for, wait_for_blocking};
 
 /// Runs the calling test in a network namespace of its own, so that it can listen on a well-known port without affecting
-/// other tests. Skips the test if this user can't create one.
+/// other tests. Its mounts are private too. Skips the test if this user can't create namespaces.
 ///
 /// # Panics
 /// Panics if the test fails.
@@ -39,7 +39,7 @@ pub fn in_private_network(test: impl FnOnce()) {
     }
 
     let works = |options: &&str| command("unshare").args([options, "true"]).output().unwrap().status.success();
-    let options = require_some("network namespaces", ["--net", "-rn"].into_iter().find(works));
+    let options = require_some("network namespaces", ["-mn", "-rmn"].into_iter().find(works));
 
     // The test harness names each thread after its test.
     let thread = std::thread::current();

@@ -115,8 +115,18 @@ async fn answers(findings: &mut Findings, base: &str, start: (&str, &str)) -> bo
 
 /// Returns the round trip to a node, or its ports that do not answer.
 pub(in crate::commands) async fn try_ports(node: &Server) -> Result<Duration, Vec<u16>> {
-    let (ports, start) = ([node.signer.port(), node.ops_port], Instant::now());
-    let connect = async |port| timeout(PATIENCE, TcpStream::connect((node.signer.bare_host(), port))).await;
+    let ports = [node.signer.port(), node.ops_port];
+    // Resolve the name first, so that slow DNS isn't mistaken for a firewall or for network latency.
+    let Ok(addresses) = lookup_host(&*node.signer).await.map(Vec::from_iter) else {
+        return Err(ports.to_vec());
+    };
+
+    let start = Instant::now();
+    let connect = async |port| {
+        let mut addresses = addresses.clone();
+        addresses.iter_mut().for_each(|address| address.set_port(port));
+        timeout(PATIENCE, TcpStream::connect(addresses.as_slice())).await
+    };
     let closed = join_all(ports.map(async |port| (!matches!(connect(port).await, Ok(Ok(_)))).then_some(port))).await;
     let closed = Vec::from_iter(closed.into_iter().flatten());
     if closed.is_empty() { Ok(start.elapsed()) } else { Err(closed) }

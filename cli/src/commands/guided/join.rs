@@ -11,12 +11,13 @@ use node::octez_node::OctezNode;
 use node::ops::heartbeat_url;
 use node::peers::guests;
 use node::peers::invitation::{Code, Guest, Refusal, Visit, Welcome, firewall};
+use node::peers::resolver;
 use node::peers::tls_transport::key_at;
 use raft_store::replica::system_clock;
 use rules::names::{Address, NodeName, PEERS_PORT, Version};
 use status::Status;
 use status::words::duration;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use super::device::{self, Choice};
@@ -180,8 +181,8 @@ impl Way {
         let silent = |error: io::Error| {
             ExitError::failed(firewall("this machine", own, (host, host.port()), &error.to_string()))
         };
-        let tcp = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(&**host)).await? };
-        let answer = timeout(VISIT_TIMEOUT, guests::visit(tcp.await.map_err(silent)?, code, &visit)).await;
+        let tcp = resolver::connect(host, CONNECT_TIMEOUT).await.map_err(silent)?;
+        let answer = timeout(VISIT_TIMEOUT, guests::visit(tcp, code, &visit)).await;
         let short = host.short();
         Err(ExitError::failed(match answer.map_err(|elapsed| silent(elapsed.into()))? {
             Ok(Ok(welcome)) => return Ok(welcome),

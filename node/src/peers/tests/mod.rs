@@ -32,6 +32,7 @@ use super::tls::{OwnKey, client_config};
 use super::tls_transport::{OTHER_VERSION, PeerClient};
 use super::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 
+mod dns;
 mod keys;
 
 const TIME: Duration = Duration::from_secs(5);
