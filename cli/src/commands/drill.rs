@@ -4,6 +4,7 @@
 //!
 //! **Invariant:** a separate process freezes the node and wakes it, when this one ends in any way or its time is over.
 
+mod replies;
 mod tally;
 
 use std::io::{self, Read as _};
@@ -11,17 +12,15 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use futures_util::stream::{self, StreamExt as _};
+use futures_util::StreamExt as _;
 use node::exit::ExitError;
-use node::facts::Roster;
-use node::peers::drill::Answers;
-use raft_store::data_dir::DataDir;
 use rustix::process::{Pid, Signal, kill_process};
-use status::{Cost, Status, numbered};
+use status::{Cost, NodeReport, Status, numbered};
+use tezos::PublicKeyHash;
 use tokio::time::{Instant, sleep};
 
 use self::tally::{LONGEST, Tally};
-use crate::local::machine::{Machine, PAUSE};
+use crate::local::machine::Machine;
 use crate::local::output::{self, note};
 
 /// Freezes the process `$0` until its input ends, at most for `$1` seconds.
@@ -30,6 +29,12 @@ const GUARDIAN: &str =
 
 /// How long to wait for an attestation before the drill, and for the node after it.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long the resumed node needs to receive current status messages from its peers.
+const STATUS_REFRESH: Duration = Duration::from_secs(1);
+
+/// How long to wait before reporting a lost key, because a device check may have timed out during the freeze.
+const KEY_RECOVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Drill {
@@ -40,37 +45,27 @@ pub(super) struct Drill {
 
 impl Drill {
     pub(super) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let status = may_fail(machine).await?;
+        let status = machine.status().await?;
+        check_may_fail(&status)?;
         let name = status.own_name();
         let question = format!(
             "This freezes {name} for three levels. If the others cannot take over, you lose an attestation, or a block\n\
              if one is due."
         );
         output::confirm(&question, self.yes)?;
-        let key = DataDir::identity_at(&machine.config()?.data_dir);
-        let key = key.ok_or_else(|| ExitError::failed("the key of this node cannot be read; run: quorate check"))?;
+
+        let (own, mut others) = replies::subscribe(machine, &status).await?;
         note("Waiting for the next attestation of your baker...");
-        next_attestation(machine).await?;
-        let mut others = Vec::new();
-        for node in status.nodes.iter().filter(|node| node.votes && status.me != Some(node.id) && node.answers()) {
-            others.push(async {
-                let answers = Answers::of(node, key.key()).await.map_err(|_closed| {
-                    ExitError::failed(format!(
-                        "another node may be in a drill: {} does not say what it signs.\nTry again in a minute. All nodes must run this version.",
-                        node.describe()
-                    ))
-                })?;
-                let next = async |mut answers: Answers| Some(((&*node.name, answers.next().await), answers));
-                Ok::<_, ExitError>(Box::pin(stream::unfold(answers, next)))
-            });
-        }
-        let mut others = stream::select_all(futures_util::future::try_join_all(others).await?);
-        // The question may have been open for long.
-        may_fail(machine).await?;
+        let attested_at = replies::next_attestation(machine, own, &mut others).await?;
+
+        // The cluster may have changed since the prompt. Waiting for it to settle would run into the next level.
+        check_may_fail(&machine.node()?.status().await?)?;
         let roster = machine.node()?.roster().await?;
         let frozen = Frozen::new(machine.pid()?.ok_or_else(|| ExitError::failed("this node has stopped"))?)?;
         note(&format!("{name} is frozen. Ctrl-C wakes it."));
-        let (mut tally, start) = (Tally::new(&roster), Instant::now());
+
+        let start = Instant::now();
+        let mut tally = Tally::new(&roster, attested_at.elapsed());
         let verdict = loop {
             let verdict = match others.next().await {
                 Some((_, Ok(answer))) => tally.add(answer, start.elapsed()),
@@ -83,11 +78,20 @@ impl Drill {
         };
         drop(frozen);
         let seconds = start.elapsed().as_secs();
-        let back = machine.status_when(PATIENCE, |now| now.may_fail >= status.may_fail && !now.settling).await?;
+
+        let back = wait_for_recovery(machine, &status).await?;
         let after = machine.node()?.roster().await?;
         let verdict = verdict.and_then(|()| tally.check_start(&after));
         output::line(&format!("{name} was out for {seconds} seconds. {tally}"));
         machine.node()?.note_drill(verdict.is_err() || back.may_fail < status.may_fail).await?;
+
+        if let Some((node, key)) = lost_keys(&status, &back).next().filter(|_| back.may_fail < status.may_fail) {
+            let reason = verdict.err().unwrap_or_else(|| "fault tolerance has dropped".to_owned());
+            return Err(ExitError::failed(format!(
+                "the drill has failed: {reason}.\n{} can no longer sign with {key}. Run `quorate check` on that node.",
+                node.name
+            )));
+        }
         if let Err(why) = verdict {
             return Err(ExitError::failed(format!(
                 "the drill has failed: {why}.\nRun `quorate check` on the machine of your baker, and on another node.\nIf they find nothing, the chain may have been late; try again."
@@ -105,35 +109,39 @@ impl Drill {
     }
 }
 
-/// Returns the status, if this node may fail and nothing else is wrong with the baking.
-async fn may_fail(machine: &Machine) -> Result<Status, ExitError> {
-    let status = machine.status().await?;
+/// Checks that the cluster tolerates the failure of this node, and that nothing else is wrong with baking.
+fn check_may_fail(status: &Status) -> Result<(), ExitError> {
     let mut problems = status.problems();
     problems.retain(|it| it.cost <= Cost::Now || matches!(it.code, status::Code::Balancer) && it.cost == Cost::Soon);
     let why = match status.may_fail {
         None | Some(0) => "no node may fail now, so there is no drill. Run: quorate check".to_owned(),
-        Some(_) if problems.is_empty() => return Ok(status),
+        Some(_) if problems.is_empty() => return Ok(()),
         Some(_) => format!("there is no drill before this is repaired:\n\n{}", numbered(&problems).trim_end()),
     };
     Err(ExitError::failed(why))
 }
 
-/// Waits until a level is done. The others then have most of a level to notice the failure, so it costs no reward.
-async fn next_attestation(machine: &Machine) -> Result<(), ExitError> {
-    let (node, start) = (machine.node()?, Instant::now());
-    let highest = |roster: &Roster| roster.keys.iter().filter_map(|key| key.attested.first()).max().copied();
-    let before = highest(&node.roster().await?);
-    while start.elapsed() < PATIENCE {
-        sleep(PAUSE).await;
-        if highest(&node.roster().await?) > before {
-            // A companion signs second.
-            sleep(PAUSE.saturating_mul(3)).await;
-            return Ok(());
-        }
-    }
-    Err(ExitError::failed(
-        "your baker got no attestation in a minute, so a drill would show nothing. Run: quorate check",
-    ))
+/// Waits until fault tolerance is restored, unless a node has lost a key: waiting won't repair a failed device.
+async fn wait_for_recovery(machine: &Machine, before: &Status) -> Result<Status, ExitError> {
+    let resumed_at = Instant::now();
+    sleep(STATUS_REFRESH).await;
+
+    let is_conclusive = |now: &Status| {
+        let has_lost_key = resumed_at.elapsed() > KEY_RECOVERY && lost_keys(before, now).next().is_some();
+        has_lost_key || (now.may_fail >= before.may_fail && !now.settling)
+    };
+    machine.status_when(PATIENCE, is_conclusive).await
+}
+
+/// Returns the keys that a reachable node could sign with before the drill, but can't now.
+fn lost_keys<'a>(before: &'a Status, now: &'a Status) -> impl Iterator<Item = (&'a NodeReport, &'a PublicKeyHash)> {
+    now.nodes.iter().filter(|node| node.answers()).flat_map(|node| {
+        let earlier = before.nodes.iter().filter(|earlier| earlier.id == node.id);
+        earlier
+            .flat_map(|earlier| &earlier.can_sign)
+            .filter(|(key, could_sign)| **could_sign && node.can_sign.get(*key) == Some(&false))
+            .map(move |(key, _)| (node, key))
+    })
 }
 
 /// A node that is frozen until this is dropped.

@@ -1,10 +1,13 @@
 //! `quorate drill` beside a baker that attests a level in less than a second.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use test_kit::device::{Device, Model, Trouble};
 use test_kit::wait_for_blocking;
+use tezos::SecretKey;
 
 use super::site::Site;
 use crate::support::world::PATIENCE;
@@ -89,5 +92,47 @@ fn the_node_comes_back_after_the_command_was_killed() {
             let limit = Duration::from_secs(15).saturating_sub(start.elapsed());
             wait_for_blocking(&format!("the node to resume after SIG{signal}"), limit, || !is_frozen()).unwrap();
         }
+    });
+}
+
+/// Creates a cluster in which nodes 1 and 2 each have a device, and node 3 only votes.
+fn site_with_devices() -> (Site, [Arc<Device>; 2]) {
+    let site = Site::new();
+    let keys: Arc<[SecretKey]> = [SecretKey::parse(&site.real("$SECRET")).unwrap()].into();
+    let devices = [(); 2].map(|()| Device::start(Model::OctezSigner, "http://127.0.0.1:0", Arc::clone(&keys)));
+
+    let setup = "setup --octez-node 10.0.0.10 --baker $BAKER --authorized-key $CLIENT_KEY --yes";
+    let printed = site.script(1, &format!("{setup} --signer {}", devices[0].address)).unwrap();
+    let join = printed.trim().strip_prefix("quorate ").unwrap();
+    site.script(2, &format!("{join} --signer {}", devices[1].address)).unwrap();
+    site.script(3, &format!("{join} --signer none")).unwrap();
+    site.until(1, "cluster status", "1 of 3 nodes may fail now");
+    (site, devices)
+}
+
+#[test]
+fn a_drill_waits_until_a_slow_attestation_is_delivered() {
+    let (site, devices) = site_with_devices();
+    assert!(site.signs(1, 8_012_371));
+    for device in &devices {
+        device.state().delay = Duration::from_millis(800);
+    }
+
+    let drill = site.run(1, "drill --yes").play("... Waiting for the next attestation of your baker...");
+    thread::sleep(Duration::from_millis(500));
+    assert!(site.attests(1, 8_012_372), "the node was frozen before it replied");
+    drill.play("... n1 is frozen. Ctrl-C wakes it.").press_ctrl_c();
+}
+
+#[test]
+fn a_drill_promptly_reports_a_spare_device_that_refuses_to_sign() {
+    let (site, devices) = site_with_devices();
+    baking(&site, vec![3], || {
+        let is_first_leading = !devices[0].state().signed.is_empty();
+        let leader = if is_first_leading { 1 } else { 2 };
+        devices[usize::from(is_first_leading)].state().trouble = Some(Trouble::Refuses);
+
+        site.run(leader, "drill --yes").ends(1, "... quorate: the drill has failed: ... can no longer sign with ...");
+        site.until(leader, "check", &format!("The last drill of n{leader} has failed"));
     });
 }

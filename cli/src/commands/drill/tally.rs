@@ -28,10 +28,15 @@ pub(super) struct Tally {
     levels: BTreeSet<u32>,
     signed: u32,
     slowest: Duration,
+    /// The time between the last attestation and the start of the drill.
+    head_start: Duration,
+    /// The longest time between attestations of consecutive levels. Unlike `slowest`, this includes any time that a
+    /// request spent waiting for the frozen node before the load balancer retried it.
+    longest_gap: Option<Duration>,
 }
 
 impl Tally {
-    pub(super) fn new(roster: &Roster) -> Self {
+    pub(super) fn new(roster: &Roster, head_start: Duration) -> Self {
         let regular = roster.keys.iter().filter_map(|key| {
             let levels = Vec::from_iter(key.attested.iter().map(|level| level.get()));
             let is_row = levels.len() > 1 && levels.is_sorted_by(|new, old| new.checked_sub(1) == Some(*old));
@@ -46,6 +51,8 @@ impl Tally {
             levels: BTreeSet::new(),
             signed: 0,
             slowest: Duration::ZERO,
+            head_start,
+            longest_gap: None,
         }
     }
 
@@ -67,7 +74,15 @@ impl Tally {
                         *last = (level.get(), now);
                     }
                     Some((last, _)) if level.get().saturating_sub(*last) > 1 => return lost(*last),
-                    Some(last) if level.get() > last.0 => *last = (level.get(), now),
+                    Some(last) if level.get() > last.0 => {
+                        let gap = if last.1.is_zero() {
+                            now.saturating_add(self.head_start)
+                        } else {
+                            now.saturating_sub(last.1)
+                        };
+                        self.longest_gap = self.longest_gap.max(Some(gap));
+                        *last = (level.get(), now);
+                    }
                     Some(_) | None => {}
                 }
             }
@@ -106,10 +121,11 @@ impl fmt::Display for Tally {
             return out.write_str("The others signed no attestation.");
         }
         let (signed, levels, ms) = (self.signed, and(&self.levels), self.slowest.as_millis());
-        write!(
-            out,
-            "The others gave {signed} signatures, and attested level {levels}.\nThe slowest took {ms} ms in the nodes."
-        )?;
+        writeln!(out, "The others gave {signed} signatures, and attested level {levels}.")?;
+        if let Some(gap) = self.longest_gap {
+            writeln!(out, "Attestations were at most {:.1} seconds apart.", gap.as_secs_f64())?;
+        }
+        write!(out, "The slowest took {ms} ms in the nodes.")?;
         match self.regular.is_empty() {
             true => out.write_str(
                 " Your baker has not attested each level lately, so a request that reached\nno node is not seen.",
@@ -137,7 +153,7 @@ mod tests {
 
     /// Returns the second at which a drill ends and its result. `before` are the last levels, the newest first.
     fn drill(before: &[u32], answers: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
-        play(&mut Tally::new(&roster(before)), answers)
+        play(&mut Tally::new(&roster(before), Duration::ZERO), answers)
     }
 
     fn play(tally: &mut Tally, answers: &[(u64, u32, Option<&str>)]) -> (u64, Result<(), String>) {
@@ -165,10 +181,17 @@ mod tests {
 
     #[test]
     fn the_frozen_node_may_have_signed_the_first_level() {
-        let mut tally = Tally::new(&roster(&[9, 8]));
+        let mut tally = Tally::new(&roster(&[9, 8]), Duration::ZERO);
         assert_eq!(play(&mut tally, &[(1, 11, None), (2, 12, None), (3, 13, None)]), (5, Ok(())));
         assert_eq!(tally.check_start(&roster(&[13, 12, 11, 10, 9])), Ok(()));
         assert_eq!(tally.check_start(&roster(&[13, 12, 11, 9])), Err(lost(10)));
+    }
+
+    #[test]
+    fn the_report_includes_delays_outside_the_nodes() {
+        let mut tally = Tally::new(&roster(&[9, 8]), Duration::from_millis(500));
+        assert_eq!(play(&mut tally, &[(8, 10, None), (12, 11, None), (18, 12, None)]), (18, Ok(())));
+        assert!(tally.to_string().contains("at most 8.5 seconds apart"), "{tally}");
     }
 
     #[test]

@@ -1,0 +1,118 @@
+//! Watches the replies that nodes send to the baker, and finds a safe moment to start a drill.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use futures_util::stream::{self, LocalBoxStream, StreamExt as _};
+use node::exit::ExitError;
+use node::facts::Roster;
+use node::metrics::Answer;
+use node::peers::drill::Answers;
+use raft_store::data_dir::DataDir;
+use raft_store::identity::NodeKey;
+use status::{NodeReport, Status};
+use tezos::{Kind, Level};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::PATIENCE;
+use crate::local::machine::{Machine, PAUSE};
+
+/// Time for a reply to reach the baker, and for the baker's request for its companion key to be granted.
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
+
+/// A node serves one drill at a time, and takes a moment to notice that the previous one has disconnected.
+const RETRY_PERIOD: Duration = Duration::from_secs(2);
+
+/// Replies with the name of the node that sent them. An idle node yields `None` several times a second.
+pub(super) type Replies = LocalBoxStream<'static, (String, io::Result<Option<Answer>>)>;
+
+/// Subscribes to the replies of this node, and to those of the other voters, in that order.
+pub(super) async fn subscribe(machine: &Machine, status: &Status) -> Result<(Replies, Replies), ExitError> {
+    let config = machine.config()?;
+    let identity = DataDir::identity_at(&config.data_dir)
+        .ok_or_else(|| ExitError::failed("the key of this node cannot be read; run: quorate check"))?;
+
+    // Behind NAT, a node may not be able to reach its own advertised address.
+    let mut local_address = config.peers_listen;
+    match local_address.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => local_address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => local_address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        IpAddr::V4(_) | IpAddr::V6(_) => {}
+    }
+    let own = status.nodes.iter().find(|node| status.me == Some(node.id));
+    let own = own.ok_or_else(|| ExitError::failed("this node is not a member of a cluster; run: quorate check"))?;
+    let own = subscribe_to(&NodeReport { address: local_address.into(), ..own.clone() }, identity.key()).await?;
+
+    let others = status.nodes.iter().filter(|node| node.votes && status.me != Some(node.id) && node.answers());
+    let others = try_join_all(others.map(|node| subscribe_to(node, identity.key()))).await?;
+    Ok((own, stream::select_all(others).boxed_local()))
+}
+
+async fn subscribe_to(node: &NodeReport, key: &NodeKey) -> Result<Replies, ExitError> {
+    let start = Instant::now();
+    while start.elapsed() < RETRY_PERIOD {
+        if let Ok(answers) = Answers::of(node, key).await {
+            let name = node.name.clone();
+            let replies = stream::unfold(answers, async |mut answers: Answers| Some((answers.next().await, answers)));
+            return Ok(replies.map(move |reply| (name.clone(), reply)).boxed_local());
+        }
+        sleep(PAUSE).await;
+    }
+    Err(ExitError::failed(format!(
+        "another node may be in a drill: {} does not say what it signs.\nTry again in a minute. All nodes must run this version.",
+        node.describe()
+    )))
+}
+
+/// Waits until the baker has been sent every attestation of a new level, and returns when the last one was sent. The
+/// other nodes then have most of a level to notice the failure, so it costs no reward.
+///
+/// The roster alone can't tell us this, because it lists an attestation once it is granted, before it is signed.
+pub(super) async fn next_attestation(
+    machine: &Machine,
+    own: Replies,
+    others: &mut Replies,
+) -> Result<Instant, ExitError> {
+    let node = machine.node()?;
+    let initial_level = highest_granted(&node.roster().await?);
+    let start = Instant::now();
+
+    let mut replies = stream::select(own, others);
+    let mut delivered = BTreeMap::new();
+    let mut delivered_at = start;
+    while start.elapsed() < PATIENCE {
+        if let Ok(Some((name, reply))) = timeout(PAUSE, replies.next()).await {
+            let reply = reply.map_err(|error| {
+                ExitError::failed(format!(
+                    "lost the connection to {name} before the drill: {error}. Run: quorate check"
+                ))
+            })?;
+            if let Some(Answer { key, place: Some((Kind::Attestation, level)), error: None, .. }) = reply
+                && delivered.get(&key) < Some(&level)
+            {
+                delivered.insert(key, level);
+                delivered_at = Instant::now();
+            }
+        }
+        if delivered_at.elapsed() < QUIET_PERIOD {
+            continue;
+        }
+
+        let roster = node.roster().await?;
+        let level = highest_granted(&roster);
+        let mut granted = roster.keys.iter().filter(|key| key.attested.first() == level.as_ref());
+        if level > initial_level && granted.all(|key| delivered.get(&key.key) == level.as_ref()) {
+            return Ok(delivered_at);
+        }
+    }
+    Err(ExitError::failed(
+        "your baker got no attestation in a minute, so a drill would show nothing. Run: quorate check",
+    ))
+}
+
+fn highest_granted(roster: &Roster) -> Option<Level> {
+    roster.keys.iter().filter_map(|key| key.attested.first()).max().copied()
+}
