@@ -10,7 +10,7 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 /// The options of `quorate-chaos sim` for a first sample of schedules.
 const SAMPLE_SCHEDULES: [&str; 2] = ["--seed 1 --count 10", "--theme shares --seed 1 --count 5"];
 
-const REMAINING_SCHEDULES: [&str; 10] = [
+const REMAINING_SCHEDULES: [&str; 12] = [
     "--seed 11 --count 30",
     "--seed 41 --count 40",
     "--seed 81 --count 40",
@@ -19,6 +19,8 @@ const REMAINING_SCHEDULES: [&str; 10] = [
     "--theme shares --seed 6 --count 15",
     "--theme devices --count 8",
     "--theme bakers --count 20",
+    "--theme slow --count 12",
+    "--theme slow --seed 13 --count 40",
     "--theme traitor --count 60",
     "--theme rivals --seed 19 --count 14",
 ];

@@ -41,6 +41,12 @@ pub(super) struct Device {
     watermarks: BTreeMap<(PublicKeyHash, ChainId, Kind), LevelRound>,
 }
 
+impl Device {
+    pub(super) fn new(delay: Duration) -> Self {
+        Self { delay, ..Self::default() }
+    }
+}
+
 /// Does what `quorate key reload` does.
 pub(super) fn reload(device: &Mutex<Device>) {
     let keyring = device.lock().keyring.upgrade();

@@ -74,7 +74,7 @@ async fn fail(
         }
         let fault = start_fault(world, "device fails", &[host.machine], "it was set");
         sleep(if is_long { ms(35_000) } else { dice.millis(100, 9_000) }).await;
-        let is_seen = world.plan.devices() > 2 || world.hosts().iter().all(|host| host.may_fail() == Some(0));
+        let is_seen = world.plan.features.devices() > 2 || world.hosts().iter().all(|host| host.may_fail() == Some(0));
         host.hsm.device.lock().trouble = None;
         world.start_later(host.machine, Duration::ZERO);
         world.history.fault_ended(fault);
@@ -89,7 +89,10 @@ async fn fail(
     };
     let (seen, baked) = tokio::join!(fault, baker);
     seen.and(baked)?;
-    expect(world.leader().is_none_or(|leader| leader.0 <= world.plan.devices()), "the node that only votes leads")
+    expect(
+        world.leader().is_none_or(|leader| leader.0 <= world.plan.features.devices()),
+        "the node that only votes leads",
+    )
 }
 
 /// Asks for both votes of a level, as octez does through a load balancer, and waits for the next level.

@@ -127,7 +127,7 @@ pub(super) async fn attest(world: &Arc<World>, machine: Machine, level: u32, lim
         return false;
     };
     let request = SigningRequest {
-        client: 0,
+        client: if world.plan.has_locking_bakers(pair.public().hash()) { 1 } else { 0 },
         key: pair.public().hash(),
         bytes: consensus(pair.public().curve(), Kind::Attestation, MAINNET, at, 0),
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use checker::history::{Event, Line};
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tezos::Digest;
 use tokio::time::Instant;
 
@@ -32,6 +32,11 @@ impl History {
     pub fn write(&self, event: Event) {
         let at_us = self.at_us();
         self.state.lock().lines.push(Line { at_us, event });
+    }
+
+    /// Returns the virtual time since the start of the run.
+    pub fn elapsed(&self) -> Duration {
+        self.began.elapsed()
     }
 
     /// Returns the virtual time since the start of the run, in microseconds.
@@ -67,6 +72,11 @@ impl History {
     /// Adds the end of a fault.
     pub fn fault_ended(&self, fault: u64) {
         self.write(Event::FaultEnded { fault });
+    }
+
+    /// Returns the lines so far. Drop the guard before writing another one.
+    pub fn lines(&self) -> MappedMutexGuard<'_, [Line]> {
+        MutexGuard::map(self.state.lock(), |state| state.lines.as_mut_slice())
     }
 
     /// Removes and returns all lines.

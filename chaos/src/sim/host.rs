@@ -10,6 +10,7 @@ use std::time::Duration;
 use node::api::SignerService;
 use node::cluster::{Cluster, MemberSpec};
 use node::config::Times;
+use node::ops::health::Monitor;
 use node::run::Drain;
 use parking_lot::Mutex;
 use raft_store::identity::NodeKey;
@@ -88,6 +89,8 @@ pub struct Running {
     pub process: Arc<ProcessRun>,
     /// The node.
     pub cluster: Node,
+    /// What `/readyz` reports, in schedules that have a load balancer.
+    pub monitor: Option<Monitor>,
     /// How it shuts down.
     pub drain: Drain,
     /// The signer API, once the node is a member of a cluster.
@@ -273,8 +276,8 @@ impl Host {
         self.state.lock().running = Some(running.clone());
         let keyring = self.hsm.keyring(&running.process);
         let drain = running.drain.clone();
-        runtime::spawn(process::sign(running, keyring));
-        runtime::spawn(process::watch(cluster.clone(), self.environment.mempool.clone()));
+        runtime::spawn(process::sign(running, keyring, Arc::clone(&self.hsm), self.environment.plan.times()));
+        runtime::spawn(process::watch(cluster.clone(), self.environment.mempool.clone(), self.environment.plan.theme));
         let stop = tokio::select! {
             stop = cluster.must_stop() => stop,
             () = cluster.left() => {

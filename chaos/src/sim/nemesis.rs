@@ -68,6 +68,7 @@ pub async fn run(world: Arc<World>, operator: Operator) {
         | Theme::Disks
         | Theme::Drills
         | Theme::Rivals
+        | Theme::Slow
         | Theme::Snapshots => {}
     }
     let mut nemesis = Nemesis { world: Arc::clone(&world), operator, disk_replaced: false };
@@ -170,7 +171,7 @@ const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
         Theme::Disks => DISKS,
         Theme::Snapshots => SNAPSHOTS,
         Theme::Members | Theme::Traitor => MEMBERS,
-        Theme::Drills | Theme::Rivals => &[],
+        Theme::Drills | Theme::Rivals | Theme::Slow => &[],
     }
 }
 

@@ -112,6 +112,8 @@ struct State {
     conditions: LinkConditions,
     /// Conditions of single directions.
     link_conditions: BTreeMap<(Machine, Machine), LinkConditions>,
+    /// The added delay of congested directions.
+    congestion: BTreeMap<(Machine, Machine), Duration>,
     cut: BTreeSet<(Machine, Machine)>,
     filters: BTreeMap<(Machine, Machine), Filter>,
     /// The machines without power. They refuse nothing, and close no connection.
@@ -131,6 +133,7 @@ impl Network {
             seed,
             conditions,
             link_conditions: BTreeMap::new(),
+            congestion: BTreeMap::new(),
             cut: BTreeSet::new(),
             filters: BTreeMap::new(),
             dark: BTreeSet::new(),
@@ -161,6 +164,7 @@ impl Network {
         let max = max.saturating_add(far_us).saturating_add(jitter_us);
         let (delay, repeat_after) = (dice.micros(min, max), dice.micros(min, max));
         let (is_lost, is_repeated) = (dice.chance(conditions.lost), dice.chance(conditions.twice));
+        let delay = delay.saturating_add(state.congestion.get(&(from, to)).copied().unwrap_or_default());
         (!is_cut && !is_lost).then_some(Delivery { delay, repeat_after: is_repeated.then_some(repeat_after) })
     }
 
@@ -182,6 +186,12 @@ impl Network {
     pub fn set_distance(&self, machine: Machine, round_trip_ms: u64) {
         let quarter_us = round_trip_ms.saturating_mul(250);
         self.0.lock().distances_us.insert(machine, quarter_us);
+    }
+
+    /// Sets how much longer than usual a round trip between two machines takes.
+    pub fn set_congestion(&self, one: Machine, other: Machine, round_trip: Duration) {
+        let one_way = round_trip.checked_div(2).unwrap_or_default();
+        self.0.lock().congestion.extend([((one, other), one_way), ((other, one), one_way)]);
     }
 
     /// Cuts one direction.

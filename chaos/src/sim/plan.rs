@@ -5,11 +5,14 @@
 
 use std::time::Duration;
 
+use node::config::Times;
 use rules::state::SignatureMode;
 use serde::{Deserialize, Serialize};
-use tezos::{ChainId, Curve, Level, LevelRound, PublicKeyHash, Round};
+use tezos::{ChainId, Curve, Level, LevelRound, PublicKey, PublicKeyHash, Round};
 
 use super::dice::{Dice, RngStream};
+use super::features::Features;
+use super::keys::{pair, request_key};
 use super::network::{LinkConditions, Machine};
 use super::shares;
 
@@ -45,6 +48,8 @@ pub enum Theme {
     Devices,
     /// All faults, while two or three bakers keep their locks. No seed draws this theme.
     Bakers,
+    /// One component is slow for a minute, which must cost no more than if it were dead. No seed draws this theme.
+    Slow,
 }
 
 /// The parameters of a schedule.
@@ -56,6 +61,10 @@ pub struct Plan {
     pub span: Duration,
     /// Its theme.
     pub theme: Theme,
+    /// The features in use.
+    pub features: Features,
+    /// How long a healthy device takes to respond.
+    pub device_latency: Duration,
     /// The usual network conditions.
     pub conditions: LinkConditions,
     /// The longest round trip between two machines, beyond the delay in `conditions`.
@@ -103,6 +112,22 @@ pub struct KeyPlan {
     pub locking_bakers: u64,
 }
 
+impl KeyPlan {
+    /// Returns the address of the key.
+    #[must_use]
+    pub fn hash(&self) -> Option<PublicKeyHash> {
+        Some(pair(self.curve, self.set)?.public().hash())
+    }
+
+    /// Returns the keys that may authenticate its requests.
+    pub fn authorized_keys(&self) -> Vec<PublicKey> {
+        if self.is_shared && self.locking_bakers == 0 {
+            return shares::bakers();
+        }
+        (1..=self.locking_bakers).filter_map(request_key).map(|pair| pair.public().clone()).collect()
+    }
+}
+
 /// The chain of most messages: mainnet.
 pub const MAINNET: ChainId = ChainId([0x7a, 0x06, 0xa7, 0x70]);
 /// Another chain, for the lowest and the highest level.
@@ -117,6 +142,10 @@ pub fn level_round(level: u32, round: u32) -> Option<LevelRound> {
 impl Plan {
     /// Creates the plan of a seed. Draws a theme if none is given.
     pub fn new(seed: u64, span: Duration, theme: Option<Theme>) -> Self {
+        if theme == Some(Theme::Slow) {
+            return super::slow::plan(seed);
+        }
+
         let mut dice = Dice::new(seed, RngStream::Plan, 0);
         let drawn = dice.weighted(&Theme::WEIGHTS).copied();
         let theme = theme.or(drawn).unwrap_or(Theme::Mixed);
@@ -132,7 +161,9 @@ impl Plan {
                 (100, 900)
             }
             Theme::Disks => (200, 600),
-            Theme::Members | Theme::Bakers | Theme::Traitor | Theme::Drills | Theme::Rivals => (300, 1_500),
+            Theme::Members | Theme::Bakers | Theme::Traitor | Theme::Drills | Theme::Rivals | Theme::Slow => {
+                (300, 1_500)
+            }
         };
         let short = theme == Theme::Snapshots || dice.chance(if theme == Theme::Bakers { 500 } else { 200 });
         let (snapshot_every, snapshot_keep) = if short {
@@ -150,6 +181,8 @@ impl Plan {
             seed,
             span,
             theme,
+            features: Features::of_theme(theme, seed),
+            device_latency: Duration::ZERO,
             conditions,
             farthest_ms: 0,
             old_entries: 0,
@@ -194,13 +227,15 @@ impl Plan {
         self.keys.iter().any(|plan| plan.is_shared) && shares::of(key).is_some()
     }
 
-    /// Returns how many machines have a device. If that is two, the third only votes.
-    pub const fn devices(&self) -> u64 {
-        match (self.theme, self.seed % 4) {
-            (Theme::Devices, 0) => 3,
-            (Theme::Devices, _) => 2,
-            _ => 0,
-        }
+    /// Returns whether a key has several bakers with separate authorized keys.
+    #[must_use]
+    pub fn has_locking_bakers(&self, key: PublicKeyHash) -> bool {
+        self.keys.iter().any(|plan| plan.locking_bakers > 0 && plan.hash() == Some(key))
+    }
+
+    /// Returns the `[times]` settings of every node.
+    pub fn times(&self) -> Times {
+        Times { turn_ms: self.features.turn_ms, ..Times::default() }
     }
 
     /// Returns the scenario text for the history.
@@ -249,6 +284,7 @@ impl Theme {
             Self::Rivals => "rivals",
             Self::Devices => "devices",
             Self::Bakers => "bakers",
+            Self::Slow => "slow",
         }
     }
 }
@@ -262,7 +298,7 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
     // The peers must hear of a replaced disk, so no message may be lost.
     let (lost, twice) = match theme {
         Theme::Disks => (0, 0),
-        Theme::Drills => {
+        Theme::Drills | Theme::Slow => {
             return LinkConditions { delay_us: (100, 900), lost: 0, twice: 0 };
         }
         Theme::Mixed
@@ -312,7 +348,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
     };
     let mut keys = vec![anchor];
     match theme {
-        Theme::Drills => {}
+        Theme::Drills | Theme::Slow => {}
         Theme::Bakers => {
             keys.push(with_locks(hsm_key(dice, 1), dice));
             keys.iter_mut().for_each(|key| key.bakers = 0);

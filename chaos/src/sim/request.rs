@@ -17,7 +17,6 @@ use super::fault_point::FaultPoint;
 use super::host::Running;
 use super::keys::request_key;
 use super::network::Machine;
-use super::plan::Theme;
 use super::recorder::key_text;
 use super::shares;
 use super::world::World;
@@ -66,16 +65,7 @@ pub async fn send(world: &Arc<World>, machine: Machine, signing: &SigningRequest
         key: key_text(signing.key),
         bytes: hex::encode(&signing.bytes),
     });
-    let authentication = world.plan.is_shared(signing.key).then(|| {
-        let signed = shares::signed_request(shares::baker().as_deref(), signing.key, signing.bytes.clone());
-        world.overheard.lock().push(signed.clone());
-        signed.authentication
-    });
-    let authentication = authentication.flatten().or_else(|| {
-        let own = request_key(signing.client).filter(|_| world.plan.theme == Theme::Bakers)?;
-        shares::signed_request(Some(&own), signing.key, signing.bytes.clone()).authentication
-    });
-    let posted = http_request(signing, authentication);
+    let posted = http_request(signing, authenticate(world, signing));
     sleep(timing.one_way).await;
     let running = world.host(machine).and_then(|host| host.running());
     let answer = match running.filter(|running| running.process.is_alive()) {
@@ -100,6 +90,21 @@ pub async fn send(world: &Arc<World>, machine: Machine, signing: &SigningRequest
         text: answer.text.clone(),
     });
     answer
+}
+
+/// Signs a request with the client's authorized key, if the key requires that.
+fn authenticate(world: &World, signing: &SigningRequest) -> Option<String> {
+    if world.plan.has_locking_bakers(signing.key) {
+        let own = request_key(signing.client)?;
+        return shares::signed_request(Some(&own), signing.key, signing.bytes.clone()).authentication;
+    }
+    if !world.plan.is_shared(signing.key) {
+        return None;
+    }
+
+    let signed = shares::signed_request(shares::baker().as_deref(), signing.key, signing.bytes.clone());
+    world.overheard.lock().push(signed.clone());
+    signed.authentication
 }
 
 /// Drops the request when the client closes the connection or the process ends.

@@ -69,19 +69,10 @@ impl Schedule {
     ///
     /// # Panics
     /// Panics if tokio cannot create a runtime.
-    #[expect(clippy::expect_used, reason = "a runtime without I/O and threads needs nothing from the system")]
     pub fn run(&self) -> Outcome {
-        let runtime = Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .rng_seed(RngSeed::from_bytes(&self.seed.to_le_bytes()))
-            .build()
-            .expect("a runtime");
-        let _random = raft_store::runtime::seed(self.seed);
         let plan = Plan::new(self.seed, self.span, self.theme);
         let theme = plan.theme;
-        let (lines, counts, unexplained) = runtime.block_on(simulate(plan));
-        drop(runtime);
+        let (lines, counts, unexplained) = in_virtual_time(self.seed, simulate(plan));
         let mut result = checker::check(&lines);
         // The other promises are about the log of one cluster, which this history does not have.
         result.violations.retain(|it| theme != Theme::Rivals || it.invariant == Invariant::I1);
@@ -90,10 +81,27 @@ impl Schedule {
     }
 }
 
+/// Runs a simulation on a new runtime, whose clock and random numbers depend only on the seed.
+#[expect(clippy::expect_used, reason = "a runtime without I/O and threads needs nothing from the system")]
+pub(super) fn in_virtual_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {
+    let _random = raft_store::runtime::seed(seed);
+    let runtime = Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
+        .build()
+        .expect("a runtime");
+    runtime.block_on(simulation)
+}
+
 async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
     let world = World::new(plan);
     if world.plan.theme == Theme::Rivals {
         rivals::run(&world).await;
+    } else if world.plan.theme == Theme::Slow {
+        if create_cluster(&world).await.is_some() {
+            super::slow::run(&world).await;
+        }
     } else if let Some(operator) = create_cluster(&world).await {
         let has_traitor = world.plan.theme == Theme::Traitor;
         // A traitor may stop the cluster for good, so the cluster must sign before it comes, and need not heal.
@@ -125,7 +133,7 @@ async fn simulate(plan: Plan) -> (Vec<Line>, Counts, Vec<String>) {
 }
 
 /// Creates a cluster of three nodes with a leader and the first keys.
-async fn create_cluster(world: &Arc<World>) -> Option<Operator> {
+pub(super) async fn create_cluster(world: &Arc<World>) -> Option<Operator> {
     let first = world.plan.keys.iter().filter(|key| !key.later);
     world.history.write(Event::Run {
         scenario: world.plan.text(),
@@ -152,7 +160,7 @@ async fn create_cluster(world: &Arc<World>) -> Option<Operator> {
         return None;
     }
     // The rule for several bakers holds only from that format on.
-    if world.plan.theme == Theme::Bakers {
+    if world.plan.features.redundant_bakers {
         operator.insist(OperatorCommand::Format { format: FORMAT }).await.ok()?;
     }
     match operator.enroll_first_keys().await {

@@ -10,7 +10,7 @@ use tezos::{Curve, PublicKey, PublicKeyHash, SecretKey, Sharing};
 
 use super::keys::{Pair, pair};
 
-/// A key that is split for the nodes 1, 2 and 3.
+/// A key that is split for three nodes.
 #[derive(Debug)]
 pub struct Split {
     /// How it is split.
@@ -22,12 +22,19 @@ pub struct Split {
 }
 
 /// The consensus key and the companion key. The third tz4 key stands for their random coefficient.
-static SPLITS: LazyLock<Vec<Split>> = LazyLock::new(|| (0..2).filter_map(split).collect());
+static SPLITS: LazyLock<Vec<Split>> =
+    LazyLock::new(|| (0..2).filter_map(|set| split(set, 2, &BTreeSet::from([1, 2, 3]))).collect());
 
-fn split(set: usize) -> Option<Split> {
-    let (key, random) = (pair(Curve::Bls12_381, set)?, pair(Curve::Bls12_381, 2)?);
+/// Splits a key again for three nodes. The other threshold key serves as the new coefficient.
+pub(super) fn split_again(set: usize, holders: &BTreeSet<u64>) -> Option<Split> {
+    split(set, set ^ 1, holders)
+}
+
+fn split(set: usize, coefficient: usize, holders: &BTreeSet<u64>) -> Option<Split> {
+    let key = pair(Curve::Bls12_381, set)?;
+    let random = pair(Curve::Bls12_381, coefficient)?;
     let random = std::slice::from_ref(random.secret());
-    let split = || Sharing::split_with(key.secret(), random, &BTreeSet::from([1, 2, 3])).ok();
+    let split = || Sharing::split_with(key.secret(), random, holders).ok();
     let ((sharing, secrets), (_, same)) = (split()?, split()?);
     let proof = key.secret().prove_possession(key.public().as_raw())?;
     let shares = same.into_iter().map(|(holder, secret)| {

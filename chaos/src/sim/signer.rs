@@ -7,19 +7,22 @@ use std::time::Duration;
 use checker::history::Event;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use node::keys::share::Share;
 use node::keys::{Keyring, SignError, Signer};
 use parking_lot::Mutex;
 use raft_store::replica::{Grant, Permit, Released, Signed};
-use tezos::{PublicKey, PublicKeyHash, Signature};
+use tezos::{Curve, PublicKey, PublicKeyHash, Signature};
 use tokio::time::sleep;
 
 use super::device::{Cable, Device};
 use super::dice::{Dice, RngStream};
 use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
+use super::features::Keystore;
+use super::hsm_module::HsmModule;
 use super::keys::{Pair, pair};
 use super::network::Machine;
-use super::plan::Theme;
+use super::plan::{KeyPlan, Theme};
 use super::recorder::key_text;
 use super::shares;
 
@@ -48,6 +51,8 @@ pub struct Hsm {
     state: Mutex<State>,
     /// Used only if the plan has devices.
     pub(super) device: Mutex<Device>,
+    /// Present if the keystore is [`Keystore::Hsm`].
+    pub(super) module: Option<Arc<HsmModule>>,
 }
 
 #[derive(Debug)]
@@ -56,19 +61,26 @@ struct State {
     behavior: SignerBehavior,
     /// Each key, and whether it is in an HSM, which signs differently each time.
     keys: BTreeMap<PublicKeyHash, (Arc<Pair>, bool)>,
+    /// The shares that have replaced those of the first split, by key set.
+    imported_shares: BTreeMap<usize, Arc<Share>>,
+    is_voting_only: bool,
 }
 
 impl Hsm {
     /// Creates the signers of a machine, without keys.
     pub fn new(environment: &Arc<Environment>, machine: Machine) -> Arc<Self> {
+        let features = environment.plan.features;
         Arc::new(Self {
             environment: Arc::downgrade(environment),
             machine,
-            device: Mutex::default(),
+            device: Mutex::new(Device::new(environment.plan.device_latency)),
+            module: (features.keystore == Keystore::Hsm).then(|| Arc::new(HsmModule::new())),
             state: Mutex::new(State {
                 dice: Dice::new(environment.plan.seed, RngStream::Signer, machine.0),
                 behavior: SignerBehavior::Well,
                 keys: BTreeMap::new(),
+                imported_shares: BTreeMap::new(),
+                is_voting_only: features.devices() == 2 && machine == Machine(3),
             }),
         })
     }
@@ -77,6 +89,19 @@ impl Hsm {
     pub fn store(&self, pair: &Arc<Pair>, in_hsm: bool) {
         let key = pair.public().hash();
         self.state.lock().keys.insert(key, (Arc::clone(pair), in_hsm));
+    }
+
+    /// Replaces the share of a threshold key, from the next start on.
+    pub(super) fn import_share(&self, set: usize, share: Arc<Share>) {
+        self.state.lock().imported_shares.insert(set, share);
+    }
+
+    pub(super) fn is_voting_only(&self) -> bool {
+        self.state.lock().is_voting_only
+    }
+
+    pub(super) fn set_voting_only(&self, is_voting_only: bool) {
+        self.state.lock().is_voting_only = is_voting_only;
     }
 
     /// Changes the behavior.
@@ -89,17 +114,26 @@ impl Hsm {
     pub fn keyring(self: &Arc<Self>, process: &Arc<ProcessRun>) -> Arc<Keyring> {
         let pairs: Vec<_> = self.state.lock().keys.values().cloned().collect();
         let environment = self.environment.upgrade();
-        if let Some(devices @ 1..) = environment.as_ref().map(|it| it.plan.devices()) {
+        if environment.as_ref().is_some_and(|environment| environment.plan.features.devices() > 0) {
             let (keys, pairs): (Vec<_>, _) = pairs.into_iter().map(|(pair, _)| (pair.public().hash(), pair)).unzip();
             let (environment, hsm, process) = (Weak::clone(&self.environment), Arc::clone(self), Arc::clone(process));
             let cable = Box::new(Cable { environment, hsm, process, pairs, busy: tokio::sync::Mutex::default() });
             let keyring =
-                Arc::new(if self.machine.0 > devices { Keyring::default() } else { Keyring::of_device(cable, keys) });
+                Arc::new(if self.is_voting_only() { Keyring::default() } else { Keyring::of_device(cable, keys) });
             self.device.lock().keyring = Arc::downgrade(&keyring);
             return keyring;
         }
         let plans = environment.iter().flat_map(|it| &it.plan.keys);
+        let mut bakers = shares::bakers();
+        for baker in plans.clone().filter(|plan| plan.is_shared).flat_map(KeyPlan::authorized_keys) {
+            if !bakers.contains(&baker) {
+                bakers.push(baker);
+            }
+        }
         let shares = plans.filter(|plan| plan.is_shared).filter_map(|plan| {
+            if let Some(share) = self.state.lock().imported_shares.get(&plan.set) {
+                return Some(Arc::clone(share));
+            }
             let split = shares::of(pair(plan.curve, plan.set)?.public().hash())?;
             // Each of several clusters has three machines.
             let holder = match environment.as_ref()?.plan.theme == Theme::Rivals {
@@ -108,11 +142,17 @@ impl Hsm {
             };
             split.shares.get(&holder).cloned()
         });
-        let keyring = Keyring::of(pairs.into_iter().map(|(pair, _)| {
-            let token: Arc<dyn Signer> = Arc::new(Token { hsm: Arc::clone(self), process: Arc::clone(process), pair });
-            token
-        }));
-        Arc::new(keyring.with_shares(shares).with_bakers(shares::bakers()))
+        let keyring = Keyring::of(pairs.into_iter().map(|(pair, _)| self.token(process, pair)));
+        Arc::new(keyring.with_shares(shares).with_bakers(bakers))
+    }
+
+    /// Returns the keyring of a node whose token is closed. An unrelated key distinguishes it from a voting-only node.
+    pub(super) fn closed_keyring(self: &Arc<Self>, process: &Arc<ProcessRun>) -> Arc<Keyring> {
+        Arc::new(Keyring::of(pair(Curve::P256, 2).map(|pair| self.token(process, pair))))
+    }
+
+    fn token(self: &Arc<Self>, process: &Arc<ProcessRun>, pair: Arc<Pair>) -> Arc<dyn Signer> {
+        Arc::new(Token { hsm: Arc::clone(self), process: Arc::clone(process), pair })
     }
 
     /// Signs, and writes the signature to the history, even if it is never released.
@@ -191,7 +231,11 @@ impl Signer for Token {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
         let (hsm, process, pair, in_hsm) = self.parts();
         async move {
-            let signature = hsm.sign(&process, (&pair, in_hsm), grant.message()).await?;
+            let signing = hsm.sign(&process, (&pair, in_hsm), grant.message());
+            let signature = match &hsm.module {
+                Some(module) => module.call(signing).await?,
+                None => signing.await?,
+            };
             grant.into_signed(signature).map_err(|_wrong| SignError::wrong_signature())
         }
         .boxed()

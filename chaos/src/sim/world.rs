@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::dice::{Dice, RngStream};
 use super::environment::Environment;
 use super::fault_point::ProcessRun;
+use super::features::Keystore;
 use super::host::Host;
 use super::keys::pair;
 use super::network::Machine;
@@ -53,6 +54,10 @@ impl World {
         disk.create_node(key.clone(), cluster)?;
         let host = Host::new(&self.environment, machine, None, key, disk);
         for plan in self.plan.keys.iter().filter(|plan| !plan.is_shared) {
+            let belongs_here = u64::try_from(plan.set).ok() == machine.0.checked_sub(1);
+            if self.plan.features.keystore == Keystore::DevicePerKey && !belongs_here {
+                continue;
+            }
             let in_hsm = plan.signatures == SignatureMode::Recorded;
             if let Some(pair) = pair(plan.curve, plan.set) {
                 host.hsm.store(&pair, in_hsm);
@@ -129,6 +134,12 @@ impl World {
             sleep(Duration::from_millis(10)).await;
         }
         false
+    }
+
+    /// Returns whether all of these machines report a fault tolerance of at least one.
+    #[must_use]
+    pub fn tolerates_a_failure(&self, machines: &[Machine]) -> bool {
+        machines.iter().all(|machine| self.host(*machine).and_then(|host| host.may_fail()) >= Some(1))
     }
 
     /// Starts the process of a machine after a delay.

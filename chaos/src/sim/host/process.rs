@@ -6,6 +6,7 @@ use std::time::Duration;
 use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
+use node::ops::health::{Facts, Monitor};
 use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::chain_head::ChainHead;
 use node::witness::Witness;
@@ -18,7 +19,9 @@ use super::{Host, Membership, Running};
 use crate::sim::dice::{Dice, RngStream};
 use crate::sim::fault_point::ProcessRun;
 use crate::sim::mempool::{self, SimMempool};
+use crate::sim::plan::Theme;
 use crate::sim::recorder::HistoryRecorder;
+use crate::sim::signer::Hsm;
 use crate::sim::transport::SimTransport;
 use crate::sim::trust;
 
@@ -47,7 +50,7 @@ impl Host {
         let setup = Setup {
             data_dir,
             transport: Arc::new(transport),
-            times: Times::default(),
+            times: environment.plan.times(),
             clock: Arc::new(move || clock.upgrade().map_or(Duration::ZERO, |clock| clock.unix_time())),
             snapshots: Snapshots {
                 every: environment.plan.snapshot_every,
@@ -59,7 +62,9 @@ impl Host {
         };
         let cluster = Cluster::start(setup).await.map_err(|error| (error.exit.code(), error.what))?;
         runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
+        let has_balancer = environment.plan.theme == Theme::Slow;
         Ok(Running {
+            monitor: has_balancer.then(|| Monitor::start(Facts::source(&cluster), &environment.plan.times())),
             process: Arc::clone(process),
             cluster,
             drain: Drain::new(Times::default()),
@@ -69,17 +74,9 @@ impl Host {
 }
 
 /// Does what `quorate node` does from when the node is a member of a cluster until it drains.
-pub(super) async fn sign(running: Running, keyring: Arc<Keyring>) {
+pub(super) async fn sign(running: Running, keyring: Arc<Keyring>, hsm: Arc<Hsm>, times: Times) {
+    runtime::spawn(report_capabilities(running.clone(), Arc::clone(&keyring), hsm, times.heartbeat));
     let Running { cluster, drain, signer, .. } = running;
-    let times = Times::default();
-    let able = watch_capabilities(
-        cluster.clone(),
-        Arc::clone(&keyring),
-        drain.started(),
-        watch::Sender::new(Power::Unknown).subscribe(),
-        times.heartbeat,
-    );
-    runtime::spawn(able);
     let mut view = cluster.view();
     let replica = loop {
         if let Some(replica) = cluster.replica() {
@@ -108,9 +105,35 @@ pub(super) async fn sign(running: Running, keyring: Arc<Keyring>) {
     signing.run(replica, &drain, serve).await;
 }
 
+/// Tells the cluster what this node can do. The keys of an HSM don't count while its token is closed.
+async fn report_capabilities(running: Running, keyring: Arc<Keyring>, hsm: Arc<Hsm>, interval: Duration) {
+    let report = |keyring| {
+        let power = watch::Sender::new(Power::Unknown).subscribe();
+        watch_capabilities(running.cluster.clone(), keyring, running.drain.started(), power, interval)
+    };
+    let Some(module) = hsm.module.clone() else {
+        return report(keyring).await;
+    };
+
+    let mut is_open = module.is_open.subscribe();
+    runtime::spawn(async move { module.supervise().await });
+    loop {
+        let current =
+            if *is_open.borrow_and_update() { Arc::clone(&keyring) } else { hsm.closed_keyring(&running.process) };
+        tokio::select! {
+            () = report(current) => return,
+            _ = is_open.changed() => {}
+        }
+    }
+}
+
 /// Looks for another signer, as `quorate node` does with an octez-node.
-pub(super) async fn watch(cluster: Cluster, mempool: SimMempool) {
-    let times = Times { witness_interval: mempool::INTERVAL, ..Times::default() };
+pub(super) async fn watch(cluster: Cluster, mempool: SimMempool, theme: Theme) {
+    let mut times = Times::default();
+    // Slow schedules have real block times and run for minutes, so frequent polls would only waste CPU time.
+    if theme != Theme::Slow {
+        times.witness_interval = mempool::INTERVAL;
+    }
     let cards = Witness::default().read_cards(cluster.clone(), times.clone());
     tokio::join!(cards, Witness::default().watch(cluster, mempool, times));
 }

@@ -6,9 +6,8 @@ use rules::state::{Chains, KeyRole, Policy};
 use tezos::{ChainId, Kind, Level, Round};
 
 use crate::convert;
-use crate::sim::keys::{pair, request_key};
+use crate::sim::keys::pair;
 use crate::sim::plan::{KeyPlan, MAINNET, OTHER_CHAIN};
-use crate::sim::shares;
 
 /// Returns the key of a plan as the checker reads it.
 #[must_use]
@@ -73,10 +72,7 @@ pub(in crate::sim) fn enrollment(
             operations: [].into(),
             ballots: [].into(),
             chains,
-            authorized_keys: match plan.is_shared {
-                true => shares::bakers(),
-                false => (1..=plan.locking_bakers).filter_map(request_key).map(|it| it.public().clone()).collect(),
-            },
+            authorized_keys: plan.authorized_keys(),
         },
         imports: imports.into_iter().collect(),
     })

@@ -17,6 +17,7 @@ use super::commands::Reply;
 use crate::sim::faults::{end_fault_after, start_fault};
 use crate::sim::host::{Crash, Host, Membership};
 use crate::sim::network::Machine;
+use crate::sim::shares;
 use crate::sim::world::World;
 
 /// How many machines a run has until it heals, with the first three.
@@ -80,6 +81,22 @@ impl Operator {
         if self.wait_for_voters().await {
             self.sender.count("operator: node replaced");
         }
+    }
+
+    /// Replaces a node with one that has the same kind of keystore, and waits until the change is complete.
+    pub(in crate::sim) async fn replace_healthy_node(mut self, old: Machine) -> Option<()> {
+        let world = Arc::clone(&self.sender.world);
+        let old = world.host(old)?;
+        let new = install(&world)?;
+        new.hsm.set_voting_only(old.hsm.is_voting_only());
+        new.start();
+        if !self.change(&[Arc::clone(&new)], &[old]).await {
+            return None;
+        }
+
+        let voters = settle(&world).await;
+        split_keys_again(&world, &voters);
+        voters.contains(&new.machine).then_some(())
     }
 
     /// Adds two nodes, or removes two.
@@ -328,6 +345,23 @@ pub async fn settle(world: &Arc<World>) -> Vec<Machine> {
     let hosts = hosts.collect::<Vec<_>>();
     world.add_unexplained(format!("the change of nodes did not end: {hosts:#?}"));
     Vec::new()
+}
+
+/// Gives the voters new shares of all threshold keys, because a replacement node has none, and restarts them.
+pub(in crate::sim) fn split_keys_again(world: &World, voters: &[Machine]) {
+    let hosts: BTreeMap<_, _> =
+        voters.iter().filter_map(|voter| world.node_of(*voter).zip(world.host(*voter))).collect();
+    let holders = hosts.keys().copied().collect();
+    for key in world.plan.keys.iter().filter(|key| key.is_shared) {
+        let Some(split) = shares::split_again(key.set, &holders) else {
+            return world.add_unexplained(format!("cannot split a key for nodes {holders:?}"));
+        };
+        for (host, share) in hosts.values().zip(split.shares.into_values()) {
+            host.hsm.import_share(key.set, share);
+            host.crash(Crash::Kill);
+            host.start_later(Duration::ZERO);
+        }
+    }
 }
 
 /// Runs `quorate cluster address` on each node that reaches no other: all have moved since it last

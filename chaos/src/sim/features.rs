@@ -1,0 +1,114 @@
+//! The product features that a simulated cluster uses.
+
+use rules::state::SignatureMode;
+use tezos::Curve;
+
+use super::dice::Dice;
+use super::plan::{KeyPlan, Theme};
+
+/// Where the nodes keep their keys.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Keystore {
+    /// Key files, or signers that never time out.
+    Files,
+    /// An HSM on each node, which is reopened after a timeout.
+    Hsm,
+    /// Two devices and a voting-only node.
+    TwoDevices,
+    /// Two devices with one key each, as during a key rotation, and a voting-only node.
+    DevicePerKey,
+    /// A device on each node.
+    ThreeDevices,
+    /// A share of a threshold key on each node.
+    Threshold,
+}
+
+/// The features of one schedule.
+#[derive(Clone, Copy, Debug)]
+pub struct Features {
+    /// Where the keys are.
+    pub keystore: Keystore,
+    /// The signature mode of the keys that [`Self::key`] returns.
+    pub signatures: SignatureMode,
+    /// How often leadership rotates.
+    pub turn_ms: Option<u64>,
+    /// Whether a key has several bakers with separate authorized keys.
+    pub redundant_bakers: bool,
+    /// Whether the operator changes the membership.
+    pub membership_changes: bool,
+}
+
+impl Features {
+    /// Returns the defaults for a keystore.
+    pub(super) const fn with(keystore: Keystore) -> Self {
+        let signatures = match keystore {
+            Keystore::Files | Keystore::Threshold => SignatureMode::Deterministic,
+            Keystore::Hsm | Keystore::TwoDevices | Keystore::DevicePerKey | Keystore::ThreeDevices => {
+                SignatureMode::Recorded
+            }
+        };
+        Self { keystore, signatures, turn_ms: None, redundant_bakers: false, membership_changes: false }
+    }
+
+    /// Returns the features of a theme that doesn't draw them.
+    pub(super) fn of_theme(theme: Theme, seed: u64) -> Self {
+        let keystore = match (theme, seed % 4) {
+            (Theme::Devices, 0) => Keystore::ThreeDevices,
+            (Theme::Devices, _) => Keystore::TwoDevices,
+            (Theme::Shares | Theme::Traitor, _) => Keystore::Threshold,
+            _ => Keystore::Files,
+        };
+        Self {
+            redundant_bakers: theme == Theme::Bakers,
+            membership_changes: theme == Theme::Members,
+            ..Self::with(keystore)
+        }
+    }
+
+    /// Draws each feature independently. If leadership rotates, it does so at one of the intervals in `turns_ms`.
+    pub(super) fn draw(dice: &mut Dice, turns_ms: &[u64]) -> Self {
+        // Threshold keys are rare because BLS takes a lot of CPU time.
+        let keystores = [
+            (27, Keystore::Files),
+            (20, Keystore::Hsm),
+            (30, Keystore::TwoDevices),
+            (15, Keystore::ThreeDevices),
+            (8, Keystore::Threshold),
+        ];
+        let defaults = Self::with(*dice.weighted(&keystores).unwrap_or(&Keystore::Files));
+        Self {
+            signatures: if dice.chance(400) { SignatureMode::Recorded } else { defaults.signatures },
+            turn_ms: dice.one_of(turns_ms).copied().filter(|_| dice.chance(300)),
+            redundant_bakers: dice.chance(350),
+            membership_changes: dice.chance(300),
+            ..defaults
+        }
+    }
+
+    /// Returns how many of the first three machines have a device.
+    pub const fn devices(&self) -> u64 {
+        match self.keystore {
+            Keystore::Files | Keystore::Hsm | Keystore::Threshold => 0,
+            Keystore::TwoDevices | Keystore::DevicePerKey => 2,
+            Keystore::ThreeDevices => 3,
+        }
+    }
+
+    /// Returns a key without bakers, on the fastest curve that suits the keystore.
+    pub(super) fn key(&self, set: usize) -> KeyPlan {
+        let is_shared = self.keystore == Keystore::Threshold;
+        KeyPlan {
+            curve: if is_shared { Curve::Bls12_381 } else { Curve::Ed25519 },
+            set,
+            signatures: self.signatures,
+            start_level: 1_000,
+            first_level: 998,
+            import: None,
+            later: false,
+            bakers: 0,
+            conflicting: false,
+            is_shared,
+            locking_bakers: 0,
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Chooses the cluster and the faults for a seed.
+
+use std::time::Duration;
+
+use super::baker::LEVEL;
+use super::fault::Component::{self, Disk, Uplink};
+use super::fault::Role::{Leader, Standby, Third};
+use super::fault::{Effect, Fault};
+use crate::sim::dice::{Dice, RngStream};
+use crate::sim::drills::ms;
+use crate::sim::features::{Features, Keystore};
+use crate::sim::network::LinkConditions;
+use crate::sim::plan::{KeyPlan, Plan, Theme};
+
+pub(super) enum Script {
+    /// One random delay, which is compared with a dead component if it costs levels.
+    Drawn(Fault),
+    /// Faults that the cluster is known to be able to ride out.
+    Fixed(Vec<Fault>),
+    /// The standby must take its turn despite the fault.
+    StandbyRotates(Fault),
+    /// The baker switches back and forth between the keys of two devices.
+    AlternateKeys,
+    /// The leader is killed repeatedly, and the next signature must arrive within `limit`.
+    KillLeaders { fsync_ms: u64, limit: Duration },
+}
+
+pub(super) struct Case {
+    features: Features,
+    distance_ms: u64,
+    device_latency: Duration,
+    pub(super) script: Script,
+}
+
+impl Case {
+    pub(super) fn of_seed(seed: u64) -> Self {
+        Self::fixed(seed).unwrap_or_else(|| Self::draw(&mut Dice::new(seed, RngStream::Plan, 0)))
+    }
+
+    /// The first seeds reproduce outages that were observed on real nodes.
+    fn fixed(seed: u64) -> Option<Self> {
+        let files = Features::with(Keystore::Files);
+        let devices = Features::with(Keystore::TwoDevices);
+        let unplug = |node| Fault::dead(node, Component::Keystore);
+        let slow_disk = |node, delay_ms| Fault::slow(node, Disk, delay_ms);
+        let slow_device = |node| Fault::slow(node, Component::Keystore, 1_600);
+        let kill_leader = Fault::dead(Leader, Disk).after_seconds(18);
+        let congestion =
+            Fault { after: Duration::ZERO, node: Leader, component: Uplink, effect: Effect::Ramp(ms(1_000)) };
+
+        let (features, script) = match seed {
+            1 => (files, Script::Fixed(vec![congestion])),
+            2 => (devices, Script::Fixed(vec![slow_disk(Standby, 400), unplug(Leader).after_seconds(18)])),
+            3 => (devices, Script::Fixed(vec![slow_disk(Standby, 700), kill_leader])),
+            4 => (files, Script::Fixed(vec![slow_disk(Standby, 1_000), kill_leader])),
+            // An idle device is checked only every 30 seconds.
+            5 => (devices, Script::Fixed(vec![unplug(Standby), slow_disk(Leader, 700).after_seconds(36)])),
+            6 => (files, Script::Fixed([Leader, Standby, Third].map(|node| slow_disk(node, 1_000)).into())),
+            7 => (devices, Script::Fixed(vec![slow_device(Leader), slow_device(Standby)])),
+            8 => (Features { turn_ms: Some(10_000), ..devices }, Script::StandbyRotates(slow_disk(Standby, 60))),
+            9 => (Features::with(Keystore::DevicePerKey), Script::AlternateKeys),
+            10 => (files, Script::KillLeaders { fsync_ms: 10, limit: ms(250) }),
+            11 => (files, Script::KillLeaders { fsync_ms: 17, limit: LEVEL }),
+            12 => (files, Script::KillLeaders { fsync_ms: 25, limit: LEVEL }),
+            _ => return None,
+        };
+        Some(Self { features, distance_ms: 0, device_latency: ms(5), script })
+    }
+
+    fn draw(dice: &mut Dice) -> Self {
+        let features = Features::draw(dice, &[20_000, 45_000]);
+        let distance_ms = *dice.weighted(&[(2, 0), (1, 40), (1, 120)]).unwrap_or(&0);
+        let device_latency = ms(*dice.weighted(&[(2, 5), (1, 300), (1, 800)]).unwrap_or(&5));
+
+        let node = *dice.weighted(&[(4, Leader), (1, Standby), (1, Third)]).unwrap_or(&Leader);
+        let peers: Vec<_> = [Leader, Standby, Third].into_iter().filter(|peer| *peer != node).collect();
+        let link = Component::LinkTo(*dice.one_of(&peers).unwrap_or(&Leader));
+        let keystore_weight = match (features.keystore, node) {
+            (Keystore::Files | Keystore::Threshold, _) | (Keystore::TwoDevices, Third) => 0,
+            _ => 4,
+        };
+        let components = [(3, Uplink), (2, link), (3, Disk), (keystore_weight, Component::Keystore)];
+        let component = *dice.weighted(&components).unwrap_or(&Uplink);
+
+        // Most of the timeouts lie in the narrower range.
+        let delay = if dice.chance(500) { log_uniform(dice, 300, 2_500) } else { log_uniform(dice, 10, 10_000) };
+        let effect = if dice.chance(500) { Effect::Ramp(delay) } else { Effect::Sudden(delay) };
+        let fault = Fault { after: Duration::ZERO, node, component, effect };
+        Self { features, distance_ms, device_latency, script: Script::Drawn(fault) }
+    }
+}
+
+/// Returns the plan of a seed. Nothing is lost on its network, because that would be a second fault.
+pub(in crate::sim) fn plan(seed: u64) -> Plan {
+    let Case { features, distance_ms, device_latency, script } = Case::of_seed(seed);
+    let mut keys = vec![KeyPlan { locking_bakers: if features.redundant_bakers { 2 } else { 0 }, ..features.key(0) }];
+    if features.keystore == Keystore::DevicePerKey {
+        keys.push(features.key(1));
+    }
+    let fsync_us = if let Script::KillLeaders { fsync_ms, .. } = script { fsync_ms.saturating_mul(1_000) } else { 200 };
+
+    Plan {
+        seed,
+        span: super::FAULT_DURATION,
+        theme: Theme::Slow,
+        features,
+        device_latency,
+        conditions: LinkConditions { delay_us: (100, 900), lost: 0, twice: 0 },
+        farthest_ms: distance_ms,
+        old_entries: 0,
+        fsync_us: (fsync_us, fsync_us.saturating_add(2_000)),
+        gap_ms: (0, 0),
+        snapshot_every: 2_000,
+        snapshot_keep: 20_000,
+        level: LEVEL,
+        keys,
+    }
+}
+
+/// Uses rejection sampling, because floating-point functions can differ between platforms.
+fn log_uniform(dice: &mut Dice, low_ms: u64, high_ms: u64) -> Duration {
+    loop {
+        let candidate = dice.between(low_ms, high_ms);
+        if dice.between(1, candidate) <= low_ms {
+            return ms(candidate);
+        }
+    }
+}
