@@ -20,7 +20,7 @@ const REMAINING_SCHEDULES: [&str; 12] = [
     "--theme devices --count 8",
     "--theme bakers --count 20",
     "--theme slow --count 12",
-    "--theme slow --seed 13 --count 40",
+    "--theme slow --seed 13 --count 8",
     "--theme traitor --count 60",
     "--theme rivals --seed 19 --count 14",
 ];

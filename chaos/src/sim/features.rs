@@ -41,11 +41,10 @@ pub struct Features {
 impl Features {
     /// Returns the defaults for a keystore.
     pub(super) const fn with(keystore: Keystore) -> Self {
-        let signatures = match keystore {
-            Keystore::Files | Keystore::Threshold => SignatureMode::Deterministic,
-            Keystore::Hsm | Keystore::TwoDevices | Keystore::DevicePerKey | Keystore::ThreeDevices => {
-                SignatureMode::Recorded
-            }
+        let signatures = if matches!(keystore, Keystore::Threshold) {
+            SignatureMode::Deterministic
+        } else {
+            SignatureMode::Recorded
         };
         Self { keystore, signatures, turn_ms: None, redundant_bakers: false, membership_changes: false }
     }
@@ -76,8 +75,9 @@ impl Features {
             (8, Keystore::Threshold),
         ];
         let defaults = Self::with(*dice.weighted(&keystores).unwrap_or(&Keystore::Files));
+        let is_deterministic = dice.chance(400) && matches!(defaults.keystore, Keystore::Files | Keystore::Threshold);
         Self {
-            signatures: if dice.chance(400) { SignatureMode::Recorded } else { defaults.signatures },
+            signatures: if is_deterministic { SignatureMode::Deterministic } else { SignatureMode::Recorded },
             turn_ms: dice.one_of(turns_ms).copied().filter(|_| dice.chance(300)),
             redundant_bakers: dice.chance(350),
             membership_changes: dice.chance(300),
