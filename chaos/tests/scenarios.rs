@@ -10,7 +10,7 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 /// The options of `quorate-chaos sim` for a first sample of schedules.
 const SAMPLE_SCHEDULES: [&str; 2] = ["--seed 1 --count 10", "--theme shares --seed 1 --count 5"];
 
-const REMAINING_SCHEDULES: [&str; 12] = [
+const REMAINING_SCHEDULES: [&str; 13] = [
     "--seed 11 --count 30",
     "--seed 41 --count 40",
     "--seed 81 --count 40",
@@ -21,6 +21,7 @@ const REMAINING_SCHEDULES: [&str; 12] = [
     "--theme bakers --count 20",
     "--theme slow --count 12",
     "--theme slow --seed 13 --count 8",
+    "--theme combined --count 30",
     "--theme traitor --count 60",
     "--theme rivals --seed 19 --count 14",
 ];

@@ -10,11 +10,12 @@ use raft_store::codec;
 use tezos::Kind;
 use tokio::time::sleep;
 
+use super::features::Keystore;
 use super::host::{Crash, Host};
 use super::keys::pair;
 use super::network::Machine;
 use super::operator::Operator;
-use super::operator::members::settle;
+use super::operator::members::{settle, split_keys_again};
 use super::plan::{MAINNET, Theme, level_round};
 use super::recorder::watermark;
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
@@ -34,9 +35,14 @@ pub async fn heal(world: &Arc<World>) {
     world.start_healing();
     end_faults(world);
     stop_replaced_disks(world);
-    let healed = if world.plan.theme == Theme::Members {
+    let healed = if world.plan.features.membership_changes {
         let voters = settle(world).await;
-        Operator::new(world).lose_leader_after_change(voters).await
+        if world.plan.features.keystore == Keystore::Threshold {
+            split_keys_again(world, &voters);
+            voters
+        } else {
+            Operator::new(world).lose_leader_after_change(voters).await
+        }
     } else {
         let is_healthy = |host: &Arc<Host>| host.is_member() && !host.disk_replaced();
         let hosts = world.hosts().into_iter().filter(is_healthy);
@@ -49,7 +55,7 @@ pub async fn heal(world: &Arc<World>) {
     let start = world.plan.keys.first().map_or(0, |key| key.start_level);
     let level = start.saturating_add(steps);
     must_sign(world, healed.clone(), level).await;
-    if world.plan.theme == Theme::Devices {
+    if world.plan.features.devices() > 0 {
         // The last requests of the bakers may still fail.
         sleep(SERVER_TIMEOUT).await;
         world.hosts().iter().for_each(|host| super::device::reload(&host.hsm.device));

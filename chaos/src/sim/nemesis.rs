@@ -54,23 +54,16 @@ pub async fn run(world: Arc<World>, operator: Operator) {
     let odds = odds(world.plan.theme);
     let now = Instant::now();
     let end = now.checked_add(world.plan.span).unwrap_or(now);
-    match world.plan.theme {
-        Theme::Operators => drop(tokio::spawn(run_operator(Operator::second(&world)))),
-        Theme::Members => drop(tokio::spawn(Operator::second(&world).change_nodes())),
-        Theme::Traitor => drop(tokio::spawn(traitor::run(Arc::clone(&world)))),
-        Theme::Mixed
-        | Theme::Shares
-        | Theme::Elections
-        | Theme::Restarts
-        | Theme::Signers
-        | Theme::Devices
-        | Theme::Bakers
-        | Theme::Disks
-        | Theme::Drills
-        | Theme::Rivals
-        | Theme::Slow
-        | Theme::Snapshots => {}
+    if world.plan.theme == Theme::Operators {
+        tokio::spawn(run_operator(Operator::second(&world)));
     }
+    if world.plan.features.membership_changes {
+        tokio::spawn(Operator::second(&world).change_nodes());
+    }
+    if world.plan.theme == Theme::Traitor {
+        tokio::spawn(traitor::run(Arc::clone(&world)));
+    }
+
     let mut nemesis = Nemesis { world: Arc::clone(&world), operator, disk_replaced: false };
     let mut count = 0_u64;
     loop {
@@ -163,7 +156,7 @@ impl Nemesis {
 /// Returns the faults of a theme with their weights.
 const fn odds(theme: Theme) -> &'static [(u64, Fault)] {
     match theme {
-        Theme::Mixed | Theme::Shares | Theme::Bakers => MIXED,
+        Theme::Mixed | Theme::Shares | Theme::Bakers | Theme::Combined => MIXED,
         Theme::Elections => ELECTIONS,
         Theme::Restarts => RESTARTS,
         Theme::Signers | Theme::Devices => SIGNERS,

@@ -50,6 +50,8 @@ pub enum Theme {
     Bakers,
     /// One component is slow for a minute, which must cost no more than if it were dead. No seed draws this theme.
     Slow,
+    /// All faults, with each feature drawn independently. No seed draws this theme.
+    Combined,
 }
 
 /// The parameters of a schedule.
@@ -149,6 +151,10 @@ impl Plan {
         let mut dice = Dice::new(seed, RngStream::Plan, 0);
         let drawn = dice.weighted(&Theme::WEIGHTS).copied();
         let theme = theme.or(drawn).unwrap_or(Theme::Mixed);
+        let features = match theme == Theme::Combined {
+            true => Features::draw(&mut dice, &[1_500, 4_000]),
+            false => Features::of_theme(theme, seed),
+        };
         let conditions = conditions(&mut dice, theme);
         let fsync_us = match dice.between(0, 2) {
             0 => (100, 900),
@@ -161,9 +167,13 @@ impl Plan {
                 (100, 900)
             }
             Theme::Disks => (200, 600),
-            Theme::Members | Theme::Bakers | Theme::Traitor | Theme::Drills | Theme::Rivals | Theme::Slow => {
-                (300, 1_500)
-            }
+            Theme::Members
+            | Theme::Bakers
+            | Theme::Traitor
+            | Theme::Drills
+            | Theme::Rivals
+            | Theme::Slow
+            | Theme::Combined => (300, 1_500),
         };
         let short = theme == Theme::Snapshots || dice.chance(if theme == Theme::Bakers { 500 } else { 200 });
         let (snapshot_every, snapshot_keep) = if short {
@@ -175,13 +185,13 @@ impl Plan {
         // BLS takes real time, and a traitor needs few levels.
         let level_ms = level_ms.max(if theme == Theme::Traitor { 1_000 } else { 0 });
         // For these bakers, this is a round.
-        let level_ms = if theme == Theme::Bakers { 300 } else { level_ms };
-        let keys = keys(&mut dice, theme);
+        let level_ms = if features.redundant_bakers { 300 } else { level_ms };
+        let keys = keys(&mut dice, theme, features);
         let mut plan = Self {
             seed,
             span,
             theme,
-            features: Features::of_theme(theme, seed),
+            features,
             device_latency: Duration::ZERO,
             conditions,
             farthest_ms: 0,
@@ -240,8 +250,10 @@ impl Plan {
 
     /// Returns the scenario text for the history.
     pub fn text(&self) -> String {
+        let draws_features = matches!(self.theme, Theme::Slow | Theme::Combined);
+        let features = if draws_features { format!(" with {:?}", self.features) } else { String::new() };
         format!(
-            "simulation, {:?}: {} ms of faults, a level every {} ms, delays of {:?} us, up to {} ms apart, \
+            "simulation, {:?}{features}: {} ms of faults, a level every {} ms, delays of {:?} us, up to {} ms apart, \
              fsyncs of {:?} us, a snapshot every {} entries, {} keys",
             self.theme,
             self.span.as_millis(),
@@ -285,6 +297,7 @@ impl Theme {
             Self::Devices => "devices",
             Self::Bakers => "bakers",
             Self::Slow => "slow",
+            Self::Combined => "combined",
         }
     }
 }
@@ -307,6 +320,7 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
         | Theme::Signers
         | Theme::Devices
         | Theme::Bakers
+        | Theme::Combined
         | Theme::Operators
         | Theme::Snapshots
         | Theme::Members
@@ -318,7 +332,7 @@ fn conditions(dice: &mut Dice, theme: Theme) -> LinkConditions {
 }
 
 /// Draws the keys. The first one is never disabled.
-fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
+fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
     let first = |dice: &mut Dice| u32::try_from(dice.between(10, 100_000)).unwrap_or(10);
     let anchor = KeyPlan {
         curve: if dice.chance(60) { Curve::Bls12_381 } else { Curve::Ed25519 },
@@ -357,6 +371,7 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
             let start_level = first(dice).saturating_add(super::device_drill::LEVELS);
             return vec![KeyPlan { start_level, ..hsm_key(dice, 0) }, hsm_key(dice, 1)];
         }
+        Theme::Combined => return combined_keys(dice, features),
         Theme::Rivals => return vec![hsm_key(dice, 0), shared(dice, 0, 1)],
         Theme::Signers => {
             keys.push(hsm_key(dice, 0));
@@ -378,6 +393,21 @@ fn keys(dice: &mut Dice, theme: Theme) -> Vec<KeyPlan> {
         }
     }
     keys
+}
+
+/// Draws two keys that suit the features. The operator's commands and any redundant bakers use the second one.
+fn combined_keys(dice: &mut Dice, features: Features) -> Vec<KeyPlan> {
+    let mut first = KeyPlan { bakers: 2, conflicting: true, ..features.key(0) };
+    if !first.is_shared && first.signatures == SignatureMode::Recorded && dice.chance(500) {
+        // ECDSA yields a different signature each time, which recording must hide.
+        first.curve = Curve::Secp256k1;
+    }
+
+    let second = match features.redundant_bakers {
+        true => KeyPlan { locking_bakers: dice.between(2, 3), ..features.key(1) },
+        false => KeyPlan { bakers: 2, conflicting: dice.chance(400), ..features.key(1) },
+    };
+    vec![first, second]
 }
 
 /// Draws a key that no node has. One baker asks once in each round, as octez does. Two ask for different messages.

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use super::Operator;
 use super::commands::Reply;
 use crate::sim::faults::{end_fault_after, start_fault};
+use crate::sim::features::Keystore;
 use crate::sim::host::{Crash, Host, Membership};
 use crate::sim::network::Machine;
 use crate::sim::shares;
@@ -30,9 +31,11 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 impl Operator {
     /// Changes the nodes until the time of faults is over.
     pub async fn change_nodes(mut self) {
+        // The simulator splits threshold keys for exactly three nodes.
+        let can_resize = self.sender.world.plan.features.keystore != Keystore::Threshold;
         while !self.is_over() {
             match self.sender.dice.between(0, 5) {
-                0 | 1 => self.change_size().await,
+                0 | 1 if can_resize => self.change_size().await,
                 2 => self.move_node().await,
                 _ => self.replace_node().await,
             }
@@ -117,7 +120,9 @@ impl Operator {
             let old = old.filter(|host| host.membership() == Membership::Member);
             (Vec::new(), old.collect::<Vec<_>>())
         };
-        let is_possible = new.len().max(old.len()) == 2 && old.len() < voters.len();
+        let remaining = voters.iter().filter(|voter| old.iter().all(|host| host.machine != **voter));
+        let keeps_a_signer = remaining.filter_map(|voter| world.host(*voter)).any(|host| !host.hsm.is_voting_only());
+        let is_possible = new.len().max(old.len()) == 2 && old.len() < voters.len() && keeps_a_signer;
         if is_possible && self.change(&new, &old).await && self.wait_for_voters().await {
             self.sender.count(match new.is_empty() {
                 true => "operator: two nodes removed",
