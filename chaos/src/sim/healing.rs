@@ -10,6 +10,7 @@ use raft_store::codec;
 use tezos::Kind;
 use tokio::time::sleep;
 
+use super::baker::is_decision;
 use super::features::Keystore;
 use super::host::{Crash, Host};
 use super::keys::pair;
@@ -18,9 +19,10 @@ use super::operator::Operator;
 use super::operator::members::{settle, split_keys_again};
 use super::plan::{MAINNET, Theme, level_round};
 use super::recorder::watermark;
-use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
+use super::request::{Answer, RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
 use super::signer::SignerBehavior;
 use super::spare;
+use super::tenderbake;
 use super::world::World;
 
 /// How long the cluster may take to sign a new level after the last fault: hellos, two elections,
@@ -62,7 +64,10 @@ pub async fn heal(world: &Arc<World>) {
     }
     if healed.len() >= 3 && world.plan.theme != Theme::Drills {
         spare::try_any(world, &healed, level.saturating_add(1)).await;
-        must_sign(world, healed, level.saturating_add(spare::LEVELS + 1)).await;
+        must_sign(world, healed.clone(), level.saturating_add(spare::LEVELS + 1)).await;
+    }
+    for key in world.plan.keys.iter().filter(|key| key.locking_bakers > 0) {
+        tenderbake::must_sign(world, &healed, key, key.start_level.saturating_add(steps).saturating_add(1)).await;
     }
 }
 
@@ -124,6 +129,27 @@ pub(super) async fn sign_level(world: &Arc<World>, machines: &[Machine], level: 
         }
     }
     false
+}
+
+/// Tries one machine after the other until a request is signed or refused. Returns `None` after the [`BOUND`].
+pub(super) async fn request_until_decided(
+    world: &Arc<World>,
+    machines: &[Machine],
+    request: &SigningRequest,
+) -> Option<Answer> {
+    let end_us = world.history.at_us_after(BOUND);
+    let timing = RequestTiming { one_way: Duration::from_millis(1), client_timeout: SERVER_TIMEOUT };
+    for machine in machines.iter().cycle() {
+        let answer = send(world, *machine, request, timing).await;
+        if is_decision(&answer) {
+            return Some(answer);
+        }
+        if world.history.at_us() >= end_us {
+            break;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    None
 }
 
 /// Requests an attestation with the first key once. Returns whether it was signed within `limit`.

@@ -209,6 +209,14 @@ impl Operator {
         }
     }
 
+    /// Enables a key if the leader has it disabled.
+    pub(super) async fn ensure_enabled(&mut self, key: PublicKeyHash) {
+        let Some(leader) = self.sender.world.leader() else { return };
+        if let Some(view) = self.key_view(leader, key).filter(|view| !view.enabled) {
+            self.enable(leader, &view).await;
+        }
+    }
+
     async fn enable(&mut self, machine: Machine, view: &KeyView) {
         let action = Action::Enable { key: view.key.to_string() };
         let command = OperatorCommand::Enable { key: view.key, generation: view.generation };

@@ -13,6 +13,9 @@ use tokio::time::sleep;
 
 use super::baker::is_decision;
 use super::dice::{Dice, RngStream};
+use super::healing::request_until_decided;
+use super::network::Machine;
+use super::operator::Operator;
 use super::plan::{KeyPlan, MAINNET, level_round};
 use super::recorder::key_text;
 use super::request::{RequestTiming, SERVER_TIMEOUT, SigningRequest, send};
@@ -48,6 +51,28 @@ pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
             (level, round) = (level.saturating_add(1), 0);
             (chain.prequorums, chain.locks) = Default::default();
             chain.slow = if chain.dice.chance(400) { chain.dice.between(1, 2) } else { 0 };
+        }
+    }
+}
+
+/// Checks that a healed cluster signs for bakers that agree: all of them vote in round 0 of `level`, and then in round 1.
+pub(super) async fn must_sign(world: &Arc<World>, machines: &[Machine], plan: &KeyPlan, level: u32) {
+    let Some(key) = plan.hash() else { return };
+    Operator::new(world).ensure_enabled(key).await;
+
+    for (round, kind) in [(0, Kind::Attestation), (1, Kind::Preattestation), (1, Kind::Attestation)] {
+        let Some(at) = level_round(level, round) else { return };
+        for client in 1..=plan.locking_bakers {
+            let request = SigningRequest { client, key, bytes: consensus(key.curve(), kind, MAINNET, at, 0) };
+            let answer = request_until_decided(world, machines, &request).await;
+
+            // Every baker may be locked, so the preattestation waits for the last one.
+            let may_wait = kind == Kind::Preattestation && client < plan.locking_bakers;
+            if !answer.as_ref().is_some_and(|answer| answer.status == 200 || (may_wait && answer.status == 409)) {
+                return world.add_unexplained(format!(
+                    "after healing, baker {client} got no {kind} in round {round}: {answer:?}"
+                ));
+            }
         }
     }
 }

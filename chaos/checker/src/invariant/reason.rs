@@ -1,12 +1,15 @@
 //! I14: a refusal is not a failure (P4). A 409 needs a reason: an earlier request for the same or a
 //! higher level and round, a command for the key, or its policy. An enrolled key is never unknown,
-//! because missing state must not count as empty (P5). With several bakers, a vote of the other kind is a reason too.
+//! because missing state must not count as empty (P5). With several bakers, another baker's lock is a reason too.
+
+mod locks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::locks::{Locks, Request};
 use super::Check;
 use crate::findings::Findings;
-use crate::history::{Action, Event, Key, Kind, OperatorReply};
+use crate::history::{Action, Event, Key, OperatorReply};
 use crate::message::LevelRound;
 use crate::parsed::{Message, MessageId, ParsedHistory, ParsedLine, WatermarkKey};
 use crate::result::Invariant;
@@ -23,6 +26,10 @@ pub(super) struct Reasons<'c> {
     began: BTreeMap<(&'c str, &'c str), i64>,
     /// The keys whose bakers have separate request keys.
     with_bakers: BTreeSet<&'c str>,
+    locks: Locks<'c>,
+    /// The requests for consensus messages, by line.
+    requests: BTreeMap<usize, Request<'c>>,
+    refusals: BTreeMap<MessageId, Refusals>,
     /// The keys with a command.
     ordered: BTreeSet<&'c str>,
     /// The enrolled keys, and the line since which this is known.
@@ -35,6 +42,13 @@ struct Highest {
     level_round: LevelRound,
     message: MessageId,
     contested: bool,
+}
+
+/// The last lines at which a node logged a refusal of one message.
+#[derive(Default)]
+struct Refusals {
+    for_other_baker: usize,
+    for_other_reason: usize,
 }
 
 impl<'c> Check<'c> for Reasons<'c> {
@@ -51,7 +65,8 @@ impl<'c> Check<'c> for Reasons<'c> {
                 }
             }
             Event::Bakers { key } => drop(self.with_bakers.insert(key)),
-            Event::Asked { .. } => self.asked(parsed, history),
+            Event::Asked { client, .. } => self.asked(*client, parsed, history),
+            Event::Refused { reason, .. } => self.refused(reason, parsed),
             Event::Applied { watermark, .. } => {
                 let (watermark_key, level_round) = WatermarkKey::of(watermark);
                 self.begins(watermark_key, level_round);
@@ -74,13 +89,26 @@ impl<'c> Reasons<'c> {
         self.ordered.insert(key);
     }
 
-    fn asked(&mut self, parsed: &ParsedLine<'_>, history: &'c ParsedHistory<'c>) {
+    fn refused(&mut self, reason: &str, parsed: &ParsedLine<'_>) {
+        let Some(message) = parsed.message else { return };
+        let refusals = self.refusals.entry(message).or_default();
+        match reason {
+            "other_baker" => refusals.for_other_baker = parsed.line,
+            _ => refusals.for_other_reason = parsed.line,
+        }
+    }
+
+    fn asked(&mut self, client: u64, parsed: &ParsedLine<'_>, history: &'c ParsedHistory<'c>) {
         let Some((id, message)) = history.message(parsed) else {
             return;
         };
         let Some((watermark_key, level_round)) = message.consensus() else {
             return;
         };
+        let request = Request { client, message: id, watermark_key, level_round, line: parsed.line };
+        self.requests.insert(parsed.line, request);
+        self.locks.requested(request);
+
         let this = || Highest { level_round, message: id, contested: false };
         let highest = self.asked.entry(watermark_key).or_insert_with(this);
         if level_round > highest.level_round {
@@ -94,14 +122,20 @@ impl<'c> Reasons<'c> {
         let (Some((_, message)), Some(asked)) = (history.message(parsed), parsed.asked) else {
             return;
         };
-        let text = match (status, message.consensus()) {
-            (200, Some((watermark_key, level_round))) => {
-                return self.begins(watermark_key, level_round);
+        let text = match (status, self.requests.get(&asked).copied()) {
+            (200, Some(request)) => {
+                self.locks.signed(request, parsed.line);
+                return self.begins(request.watermark_key, request.level_round);
             }
             (404, _) if self.is_enrolled(message, asked) => {
                 format!("{} is reported as unknown, but is enrolled", message.key)
             }
-            (409, Some((watermark_key, level_round))) if !self.is_reasonable(watermark_key, level_round, history) => {
+            (409, Some(request)) if !self.policy_explains(request, history) => {
+                self.locks.consented(request, parsed.line);
+                if self.other_requests_explain(request) {
+                    return;
+                }
+                let Request { watermark_key, level_round, .. } = request;
                 format!(
                     "{watermark_key} is refused at {level_round}, without an equal or higher request and \
                      without a command for the key"
@@ -122,27 +156,26 @@ impl<'c> Reasons<'c> {
         since.is_some_and(|since| asked > *since)
     }
 
-    fn is_reasonable(
-        &self,
-        watermark_key: WatermarkKey<'_>,
-        level_round: LevelRound,
-        history: &ParsedHistory<'_>,
-    ) -> bool {
+    fn other_requests_explain(&self, request: Request<'c>) -> bool {
+        let Request { watermark_key, level_round, .. } = request;
         let taken = self.asked.get(&watermark_key).is_some_and(|highest| {
             highest.level_round > level_round || (highest.level_round == level_round && highest.contested)
         });
+        taken || (self.with_bakers.contains(watermark_key.key) && self.locks.explain_refusal(request))
+    }
+
+    /// Returns whether the key's policy or an operator command may have caused a refusal.
+    fn policy_explains(&self, request: Request<'c>, history: &ParsedHistory<'_>) -> bool {
+        let Request { watermark_key, level_round, line, .. } = request;
+        let refusals = self.refusals.get(&request.message);
+        let blames_other_baker =
+            refusals.is_some_and(|last| last.for_other_baker > line && last.for_other_reason < line);
+        if blames_other_baker && self.with_bakers.contains(watermark_key.key) {
+            return false;
+        }
+
         let key = history.keys.iter().find(|key| key.key == watermark_key.key);
-        let highest = |kind| self.asked.get(&WatermarkKey { kind, ..watermark_key }).map(|it| it.level_round);
-        let may_be_locked = match watermark_key.kind {
-            Kind::Block => false,
-            Kind::Preattestation => {
-                level_round.round > 0 && highest(Kind::Attestation).is_some_and(|it| it.level >= level_round.level)
-            }
-            Kind::Attestation => highest(Kind::Preattestation) > Some(level_round),
-        };
-        taken
-            || may_be_locked && self.with_bakers.contains(watermark_key.key)
-            || self.ordered.contains(watermark_key.key)
+        self.ordered.contains(watermark_key.key)
             || key.is_none_or(|key| self.is_barred(key, watermark_key, level_round))
     }
 

@@ -30,15 +30,34 @@ fn run(steps: &[(u64, &Message, bool)]) -> CheckResult {
 #[test]
 fn a_later_round_needs_the_consent_of_a_locked_baker() {
     let (attestation, later, other) = (&Message::attestation(5, 1), &preattestation(1, 2), &preattestation(1, 3));
-    accepted(&run(&[(1, attestation, true), (1, later, false), (2, later, true)]));
+    accepted(&run(&[(1, attestation, true), (2, attestation, true), (1, later, false), (2, later, true)]));
     accepted(&run(&[(2, later, true), (1, attestation, false)]));
     for steps in [
         &[(1, attestation, true), (2, later, true)][..],
         &[(2, later, true), (1, attestation, true)],
-        &[(1, attestation, true), (1, other, false), (2, later, true)],
-        &[(1, attestation, true), (2, later, true), (1, later, false)],
+        &[(1, attestation, true), (2, attestation, true), (1, other, false), (2, later, true)],
+        &[(1, attestation, true), (2, later, true), (1, later, true)],
     ] {
         rejected(&run(steps), Invariant::I25, "without the consent of baker 1");
+    }
+}
+
+#[test]
+fn only_another_baker_without_consent_justifies_a_refusal() {
+    let attestation = &Message::attestation(5, 1);
+    let later = &preattestation(1, 2);
+    accepted(&run(&[(1, attestation, true), (2, later, false), (2, later, false)]));
+
+    for steps in [
+        // A baker never waits for itself.
+        &[(1, attestation, true), (1, later, false)][..],
+        &[(1, later, true), (1, attestation, false)],
+        // Both bakers have consented.
+        &[(1, attestation, true), (2, attestation, true), (1, later, false), (2, later, false)],
+        // The preattestation is already signed.
+        &[(1, attestation, true), (1, later, true), (2, later, false)],
+    ] {
+        rejected(&run(steps), Invariant::I14, "without an equal or higher request");
     }
 }
 
