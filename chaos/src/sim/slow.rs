@@ -93,7 +93,10 @@ impl Trial {
         sleep(LEVEL).await;
 
         let mut servers = world.machines();
-        servers.sort_by_cached_key(|_| dice.between(0, u64::MAX));
+        // A follower that has been receiving all requests would attract leadership and hide the congestion.
+        if world.plan.seed != case::CONGESTED_LEADER {
+            servers.sort_by_cached_key(|_| dice.between(0, u64::MAX));
+        }
         let mut baker = Baker::new(world, Balancer::start(world, &servers)).ok_or("the plan has no key")?;
         if features.redundant_bakers {
             world.history.write(Event::Bakers { key: key_text(baker.key) });

@@ -12,6 +12,9 @@ use crate::sim::features::{Features, Keystore};
 use crate::sim::network::LinkConditions;
 use crate::sim::plan::{KeyPlan, Plan, Theme};
 
+/// The seed of the fixed case in which the leader has a slow uplink.
+pub(super) const CONGESTED_LEADER: u64 = 1;
+
 pub(super) enum Script {
     /// One random delay, which is compared with a dead component if it costs levels.
     Drawn(Fault),
@@ -49,7 +52,7 @@ impl Case {
             Fault { after: Duration::ZERO, node: Leader, component: Uplink, effect: Effect::Ramp(ms(1_000)) };
 
         let (features, script) = match seed {
-            1 => (files, Script::Fixed(vec![congestion])),
+            CONGESTED_LEADER => (files, Script::Fixed(vec![congestion])),
             2 => (devices, Script::Fixed(vec![slow_disk(Standby, 400), unplug(Leader).after_seconds(18)])),
             3 => (devices, Script::Fixed(vec![slow_disk(Standby, 700), kill_leader])),
             4 => (files, Script::Fixed(vec![slow_disk(Standby, 1_000), kill_leader])),
@@ -79,11 +82,12 @@ impl Case {
             (Keystore::Files | Keystore::Threshold, _) | (Keystore::TwoDevices, Third) => 0,
             _ => 4,
         };
-        let components = [(3, Uplink), (2, link), (3, Disk), (keystore_weight, Component::Keystore)];
+        let components = [(5, Uplink), (2, link), (3, Disk), (keystore_weight, Component::Keystore)];
         let component = *dice.weighted(&components).unwrap_or(&Uplink);
 
-        // Most of the timeouts lie in the narrower range.
-        let delay = if dice.chance(500) { log_uniform(dice, 300, 2_500) } else { log_uniform(dice, 10, 10_000) };
+        // The dangerous delays are long enough to miss the deadline, but too short to look like a failure.
+        let (low_ms, high_ms) = *dice.one_of(&[(10, 10_000), (300, 2_500), (700, 1_400)]).unwrap_or(&(10, 10_000));
+        let delay = log_uniform(dice, low_ms, high_ms);
         let effect = if dice.chance(500) { Effect::Ramp(delay) } else { Effect::Sudden(delay) };
         let fault = Fault { after: Duration::ZERO, node, component, effect };
         Self { features, distance_ms, device_latency, script: Script::Drawn(fault) }
