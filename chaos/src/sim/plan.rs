@@ -213,6 +213,8 @@ impl Plan {
         if is_far {
             self.farthest_ms = *dice.one_of(&[40, 120, 300]).unwrap_or(&0);
             self.conditions.delay_us = (100, 900);
+            // Fault tolerance is zero during a handover, and the final check needs five seconds without one.
+            self.features.turn_ms = self.features.turn_ms.map(|turn_ms| turn_ms.max(7_000));
         }
         if is_far && self.theme != Theme::Snapshots && dice.chance(500) {
             self.old_entries = dice.between(100, 500);

@@ -85,7 +85,9 @@ impl Chain {
             if self.dice.chance(200) {
                 continue;
             }
-            if is_our_turn {
+            // A threshold key reports competing blocks as a conflict even between two bakers, which I26 forbids.
+            let may_propose = baker == 1 || !self.world.plan.is_shared(self.key);
+            if is_our_turn && may_propose {
                 // Each has other operations, and after a restart it builds a new block.
                 let blocks = [(Kind::Block, baker), (Kind::Block, !baker)];
                 let count = if self.dice.chance(300) { 2 } else { 1 };

@@ -169,6 +169,9 @@ impl Operator {
         if world.is_healing() || host.membership() != Membership::Member {
             return None;
         }
+        if holds_needed_share(&world, &host) {
+            return None;
+        }
         // If the only voter fails permanently, nobody can replace it.
         if kind == 0 && voters(&world).is_some_and(|voters| voters.len() > 1) {
             host.set_off(true);
@@ -350,6 +353,14 @@ pub async fn settle(world: &Arc<World>) -> Vec<Machine> {
     let hosts = hosts.collect::<Vec<_>>();
     world.add_unexplained(format!("the change of nodes did not end: {hosts:#?}"));
     Vec::new()
+}
+
+/// Returns whether a machine has one of the last two shares. The cluster won't remove it until the key is split again.
+fn holds_needed_share(world: &World, host: &Host) -> bool {
+    let first_hosts = world.hosts().into_iter().take(3);
+    let holders: Vec<_> =
+        first_hosts.filter(|host| host.membership() == Membership::Member).map(|host| host.machine).collect();
+    world.plan.features.keystore == Keystore::Threshold && holders.len() <= 2 && holders.contains(&host.machine)
 }
 
 /// Gives the voters new shares of all threshold keys, because a replacement node has none, and restarts them.
