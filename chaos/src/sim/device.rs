@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use node::keys::Keyring;
 use node::keys::device::{Allowed, Wire, WireError};
-use parking_lot::Mutex;
 use tezos::message::SignableMessage;
 use tezos::{ChainId, Kind, LevelRound, PublicKey, PublicKeyHash, Signature};
 use tokio::time::sleep;
@@ -36,8 +34,6 @@ pub(super) enum Trouble {
 pub(super) struct Device {
     pub(super) trouble: Option<Trouble>,
     pub(super) delay: Duration,
-    /// That of the running node.
-    pub(super) keyring: Weak<Keyring>,
     watermarks: BTreeMap<(PublicKeyHash, ChainId, Kind), LevelRound>,
 }
 
@@ -45,12 +41,6 @@ impl Device {
     pub(super) fn new(delay: Duration) -> Self {
         Self { delay, ..Self::default() }
     }
-}
-
-/// Does what `quorate key reload` does.
-pub(super) fn reload(device: &Mutex<Device>) {
-    let keyring = device.lock().keyring.upgrade();
-    drop(keyring.map(|keyring| keyring.reload(true, Duration::ZERO)));
 }
 
 /// The way from one process to the device.

@@ -32,6 +32,10 @@ pub const BOUND: Duration = Duration::from_secs(10);
 /// How long the nodes may take to apply the same entries after the last signature.
 const SETTLE_LIMIT: Duration = Duration::from_secs(5);
 
+/// A failed device is tried again after about a minute, and each further failure doubles the wait.
+const DEVICE_RECOVERY_LIMIT: Duration = Duration::from_secs(600);
+const BLOCK_TIME: Duration = Duration::from_secs(6);
+
 /// Ends all faults. Then the cluster must sign again, and do so without a node if its status says that.
 pub async fn heal(world: &Arc<World>) {
     world.start_healing();
@@ -53,15 +57,16 @@ pub async fn heal(world: &Arc<World>) {
     let level = world.plan.level.as_millis();
     let steps = world.plan.span.as_millis().checked_div(level);
     let steps = steps.and_then(|steps| u32::try_from(steps).ok());
-    let steps = steps.unwrap_or(0).saturating_add(100);
+    let mut steps = steps.unwrap_or(0).saturating_add(100);
     let start = world.plan.keys.first().map_or(0, |key| key.start_level);
-    let level = start.saturating_add(steps);
-    must_sign(world, healed.clone(), level).await;
-    if world.plan.features.devices() > 0 {
+    must_sign(world, healed.clone(), start.saturating_add(steps)).await;
+    if healed.len() >= 3 && world.plan.features.devices() > 0 {
         // The last requests of the bakers may still fail.
         sleep(SERVER_TIMEOUT).await;
-        world.hosts().iter().for_each(|host| super::device::reload(&host.hsm.device));
+        steps = bake_until_devices_recover(world, &healed, steps).await;
     }
+
+    let level = start.saturating_add(steps);
     if healed.len() >= 3 && world.plan.theme != Theme::Drills {
         spare::try_any(world, &healed, level.saturating_add(1)).await;
         must_sign(world, healed.clone(), level.saturating_add(spare::LEVELS + 1)).await;
@@ -69,6 +74,34 @@ pub async fn heal(world: &Arc<World>) {
     for key in world.plan.keys.iter().filter(|key| key.locking_bakers > 0) {
         tenderbake::must_sign(world, &healed, key, key.start_level.saturating_add(steps).saturating_add(1)).await;
     }
+}
+
+/// Attests with every key until fault tolerance is restored, because a failed device needs requests to prove itself.
+///
+/// `steps` is how far the keys are above their start levels. Returns its new value.
+async fn bake_until_devices_recover(world: &Arc<World>, machines: &[Machine], mut steps: u32) -> u32 {
+    let end_us = world.history.at_us_after(DEVICE_RECOVERY_LIMIT);
+    while !world.tolerates_a_failure(machines) {
+        if world.history.at_us() >= end_us {
+            world.add_unexplained(format!("fault tolerance is still 0 after baking for {DEVICE_RECOVERY_LIMIT:?}"));
+            break;
+        }
+
+        steps = steps.saturating_add(1);
+        for plan in &world.plan.keys {
+            let Some((key, at)) = plan.hash().zip(level_round(plan.start_level.saturating_add(steps), 0)) else {
+                continue;
+            };
+            let request =
+                SigningRequest { client: 1, key, bytes: consensus(plan.curve, Kind::Attestation, MAINNET, at, 0) };
+            if request_until_decided(world, machines, &request).await.is_none() {
+                world.add_unexplained(format!("after healing, requests for {key} failed for {BOUND:?}"));
+                return steps;
+            }
+        }
+        sleep(BLOCK_TIME).await;
+    }
+    steps
 }
 
 /// Requests a level above all earlier ones until these machines have signed it, and writes the final

@@ -118,10 +118,7 @@ impl Hsm {
             let (keys, pairs): (Vec<_>, _) = pairs.into_iter().map(|(pair, _)| (pair.public().hash(), pair)).unzip();
             let (environment, hsm, process) = (Weak::clone(&self.environment), Arc::clone(self), Arc::clone(process));
             let cable = Box::new(Cable { environment, hsm, process, pairs, busy: tokio::sync::Mutex::default() });
-            let keyring =
-                Arc::new(if self.is_voting_only() { Keyring::default() } else { Keyring::of_device(cable, keys) });
-            self.device.lock().keyring = Arc::downgrade(&keyring);
-            return keyring;
+            return Arc::new(if self.is_voting_only() { Keyring::default() } else { Keyring::of_device(cable, keys) });
         }
         let plans = environment.iter().flat_map(|it| &it.plan.keys);
         let mut bakers = shares::bakers();
