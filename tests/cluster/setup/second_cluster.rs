@@ -1,6 +1,9 @@
 //! Ordinary commands beside a cluster that has the key. None of them may make a second signer (R12).
 
+use test_kit::wait_for_blocking;
+
 use super::site::{SCRIPT, Site};
+use crate::support::world::PATIENCE;
 
 const FIRST: u32 = 8_012_371;
 
@@ -11,6 +14,17 @@ impl Site {
     fn is_ready(&self, machine: u8) -> bool {
         let curl = format!("curl --noproxy '*' -fs http://10.0.0.{machine}:7201/readyz");
         self.sh(machine, &curl).is_ok()
+    }
+
+    /// Waits until a node reports that it isn't ready because of its keys. Health is evaluated periodically, so
+    /// `/readyz` can lag behind what the commands show.
+    fn wait_for_keys_check_to_fail(&self, machine: u8) {
+        let curl = format!("curl --noproxy '*' -sS http://10.0.0.{machine}:7201/readyz");
+        let has_failed = || {
+            let health = self.sh(machine, &curl)?;
+            health.contains(r#""keys""#).then_some(()).ok_or(health)
+        };
+        wait_for_blocking("the `keys` readiness check to fail", PATIENCE, has_failed).unwrap();
     }
 }
 
@@ -35,6 +49,7 @@ fn setup_on_a_reinstalled_node_creates_no_cluster_r12() {
     // By hand, it becomes a cluster that leaves the requests to the others.
     site.script(1, "setup --no-key --yes").unwrap();
     site.until(1, "cluster status", invite);
+    site.wait_for_keys_check_to_fail(1);
     assert!(!site.is_ready(1));
     site.refuses(1, "key add --baker $BAKER --secret-key-file key --yes", invite);
     let checked = site.script(1, "check").unwrap_err();
@@ -68,6 +83,7 @@ fn a_node_restored_to_its_days_alone_is_disabled_r12() {
     let checked = site.script(1, "check").unwrap_err();
     assert!(checked.starts_with("Another signer uses your key.\n\n1. "), "{checked}");
     assert!(checked.contains("invite` there") && !checked.contains("key enable"), "{checked}");
+    site.wait_for_keys_check_to_fail(1);
     assert!(!site.is_ready(1));
     assert!(site.signs(2, FIRST + 1));
 }
