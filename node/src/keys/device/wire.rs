@@ -51,6 +51,7 @@ pub enum WireError {
 /// The tags of requests in the socket protocol.
 const SIGN: u8 = 0;
 const PUBLIC_KEY: u8 = 1;
+const AUTHORIZED_KEYS: u8 = 2;
 const NONCE_HASH: u8 = 4;
 
 /// What a check sends.
@@ -64,7 +65,7 @@ impl Wire for SignerAddress {
             if let Self::Http(_) = self {
                 return Ok(self.client()?.public_key(&key).await?);
             }
-            let answer = ask_public_key(self.connect().await?, key).await?;
+            let answer = self.ask_about_key(&[&[PUBLIC_KEY], &key.to_bytes()]).await?;
             let found = answer.get(1..).and_then(|raw| PublicKey::from_raw(key.curve(), raw).ok());
             found.filter(|found| found.hash() == key).ok_or_else(|| refused("it sent another public key"))
         }
@@ -86,7 +87,7 @@ impl Wire for SignerAddress {
             if key.curve() == Curve::Bls12_381 {
                 return self.public_key(key.hash()).await.map(drop);
             }
-            ask(self.connect().await?, &[&[NONCE_HASH], &key.hash().to_bytes(), &sized(CHECK)]).await.map(drop)
+            self.ask_about_key(&[&[NONCE_HASH], &key.hash().to_bytes(), &sized(CHECK)]).await.map(drop)
         }
         .boxed()
     }
@@ -121,6 +122,24 @@ impl SignerAddress {
             Self::Http(socket) | Self::Tcp(socket) => Box::new(TcpStream::connect(socket).await?),
             Self::Unix(path) => Box::new(UnixStream::connect(path).await?),
         })
+    }
+
+    /// Sends one of a health check's requests in the socket protocol.
+    ///
+    /// octez-signer closes the connection when it doesn't have the key, which must not affect its other keys. A proxy
+    /// in front of a dead signer does the same, so a request that involves no key tells the two apart.
+    async fn ask_about_key(&self, request: &[&[u8]]) -> Result<Vec<u8>, WireError> {
+        let answer = ask(self.connect().await?, request).await;
+        if !matches!(answer, Err(WireError::Silent(_))) {
+            return answer;
+        }
+
+        match ask(self.connect().await?, &[&[AUTHORIZED_KEYS]]).await {
+            Err(WireError::Silent(_)) => answer,
+            Ok(_) | Err(WireError::Refused { .. }) => {
+                Err(refused("it closed the connection, so it may not have this key"))
+            }
+        }
     }
 }
 
@@ -189,3 +208,6 @@ impl From<ClientError> for WireError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -17,7 +17,7 @@ use tezos::{ChainId, Curve, Digest, Kind, LevelRound, PublicKeyHash, SecretKey, 
 /// Whose habits it has. All refuse a level below their watermark.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Model {
-    /// Repeats its last signature
+    /// Repeats its last signature, and closes the socket when asked for an unknown public key
     OctezSigner,
     /// Behind octez-signer: one watermark for all kinds, no repeats, no operations
     Ledger,

@@ -83,6 +83,10 @@ impl Device {
         stream.read_exact(&mut length).ok()?;
         let mut request = vec![0; u16::from_be_bytes(length).into()];
         stream.read_exact(&mut request).ok()?;
+        if self.hangs_up_on(&request) {
+            return None;
+        }
+
         let answer = match self.decide(&request).unwrap_or(Err((500, "decoding error"))) {
             Ok(value) => [&[0], &*value].concat(),
             Err((_, text)) => {
@@ -93,7 +97,19 @@ impl Device {
         Some([&u16::try_from(answer.len()).ok()?.to_be_bytes(), &*answer].concat())
     }
 
+    /// octez-signer doesn't send an error when it is asked for a public key that it doesn't have.
+    fn hangs_up_on(&self, request: &[u8]) -> bool {
+        let [1, hash @ ..] = request else { return false };
+        let is_known = self.keys.iter().any(|key| key.public_key().hash().to_bytes() == hash);
+        !is_known && matches!(self.model, Model::OctezSigner | Model::Ledger)
+    }
+
     fn decide(&self, request: &[u8]) -> Option<Result<Vec<u8>, Refusal>> {
+        // The request for the authorized keys. The answer means that no authentication is required.
+        if request == [2] {
+            return Some(Ok(vec![0]));
+        }
+
         let (tag, rest) = request.split_first()?;
         let has_version = request.starts_with(&[0, 3]);
         let (key, rest) = rest.get(usize::from(has_version)..)?.split_first_chunk()?;
