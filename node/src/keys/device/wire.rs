@@ -79,7 +79,10 @@ impl Wire for SignerAddress {
                 let noop = [&[3][..], &[0; 32], &[17], &sized(CHECK)].concat();
                 return match self.client()?.sign(key, &noop).await {
                     // A device that only bakes has read the request before it refuses it.
-                    Ok(_) | Err(ClientError::ErrorResponse { status: 400 | 403, .. }) => Ok(()),
+                    Ok(_) | Err(ClientError::ErrorResponse { status: 400, .. }) => Ok(()),
+                    Err(ClientError::ErrorResponse { status: 403, message, .. }) if is_policy_refusal(&message) => {
+                        Ok(())
+                    }
                     Err(error) => Err(error.into()),
                 };
             }
@@ -170,6 +173,23 @@ async fn ask(mut signer: impl AsyncRead + AsyncWrite + Unpin, parts: &[&[u8]]) -
             Err(refused(String::from_utf8_lossy(&Vec::from_iter(texts).join(&b' '))))
         }
     }
+}
+
+/// Returns whether the message of a 403 response only says that the signer's policy forbids the check's operation.
+///
+/// The status isn't enough: Signatory also uses it for a key that is missing from its configuration, and passes it on
+/// from a vault that denies access. In those cases the key can't sign anything.
+fn is_policy_refusal(message: &str) -> bool {
+    const REFUSALS: [&str; 4] = [
+        // Signatory
+        "request kind `generic' is not allowed",
+        "operation `failing_noop' is not allowed",
+        "policy hook: ",
+        // tacoinfra's remote-signer
+        "Request is against policy",
+    ];
+
+    REFUSALS.iter().any(|refusal| message.contains(refusal))
 }
 
 fn sized(bytes: &[u8]) -> Vec<u8> {

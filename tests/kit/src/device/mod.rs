@@ -61,6 +61,8 @@ pub enum Trouble {
 pub struct State {
     /// What is wrong now.
     pub trouble: Option<Trouble>,
+    /// If set, every signing request is rejected with status 403 and this message.
+    pub forbidden: Option<&'static str>,
     /// The time that the device needs.
     pub delay: Duration,
     /// The same for the next consensus message only.
@@ -159,6 +161,10 @@ impl Device {
         self.state().asked.push(bytes.to_vec());
         let key = self.key(hash)?;
         self.reach()?;
+        if let Some(message) = self.state().forbidden {
+            return Err((403, message));
+        }
+
         match (SignableMessage::decode(hash.curve(), bytes.to_vec()), self.model) {
             (Ok(SignableMessage::Consensus(message)), _) => {
                 self.raise(hash, &message)?;
@@ -166,7 +172,8 @@ impl Device {
                 self.work(delay);
             }
             (Ok(_), Model::OctezSigner | Model::Signatory) => self.work(None),
-            (Ok(_), Model::SignatoryDynamodb | Model::Tacoinfra) => return Err((403, "request is not allowed")),
+            (Ok(_), Model::SignatoryDynamodb) => return Err((403, "request kind `generic' is not allowed")),
+            (Ok(_), Model::Tacoinfra) => return Err((403, "Request is against policy")),
             (Ok(_), Model::Tezsign) => return Err((400, "bad payload")),
             (Ok(_), Model::Ledger | Model::Russignol) => return Err((500, "magic byte 0x03 not allowed")),
             (Err(_), _) => {

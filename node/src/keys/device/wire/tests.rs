@@ -39,3 +39,49 @@ async fn a_signer_that_closes_every_connection_is_unreachable() {
         }
     }
 }
+
+async fn assert_403_fails_the_first_check(message: &'static str) {
+    let (device, signer, key) = start_signer(Model::Signatory, "http", Curve::P256);
+    device.state().forbidden = Some(message);
+
+    let result = signer.check(&key).await;
+    assert!(matches!(result, Err(WireError::Refused { status: Some(403), .. })), "{message}: {result:?}");
+}
+
+#[tokio::test]
+async fn a_key_missing_from_signatorys_configuration_fails_the_check() {
+    assert_403_fails_the_first_check("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx is not listed in config").await;
+}
+
+#[tokio::test]
+async fn a_vault_permission_error_fails_the_check_even_if_it_resembles_a_policy_refusal() {
+    assert_403_fails_the_first_check("(Azure/vault): Forbidden: the access policy has no sign permission").await;
+    assert_403_fails_the_first_check("(Azure/vault): Forbidden: operation sign is not allowed on a disabled key").await;
+}
+
+#[tokio::test]
+async fn a_signer_that_starts_to_answer_403_fails_the_check_until_it_recovers() {
+    let (device, signer, key) = start_signer(Model::Signatory, "http", Curve::P256);
+    assert_eq!(signer.check(&key).await, Ok(()));
+
+    device.state().forbidden = Some("this key may not be used");
+    assert_eq!(signer.check(&key).await.unwrap_err().to_string(), "403: this key may not be used");
+
+    device.state().forbidden = None;
+    assert_eq!(signer.check(&key).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_policy_that_starts_to_forbid_operations_still_passes_the_check() {
+    let (device, signer, key) = start_signer(Model::Signatory, "http", Curve::P256);
+    assert_eq!(signer.check(&key).await, Ok(()));
+
+    for message in [
+        "request kind `generic' is not allowed",
+        "operation `failing_noop' is not allowed",
+        "policy hook: 403 Forbidden",
+    ] {
+        device.state().forbidden = Some(message);
+        assert_eq!(signer.check(&key).await, Ok(()), "{message}");
+    }
+}
