@@ -109,21 +109,22 @@ fn ago(elapsed: Duration) -> Option<Instant> {
     Instant::now().checked_sub(elapsed)
 }
 
-/// Returns the error if Raft has failed, or none if it was shut down. A panic means that the state
-/// is inconsistent.
+/// Returns the error if Raft has failed, or none if it was shut down.
+///
+/// A panic is a crash, after which systemd restarts the node. It is no evidence that this node has lost data: the
+/// store, the rollback guard and the peers detect that themselves, and check again after the restart.
 pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
     match fatal {
         Fatal::Stopped => None,
         Fatal::Panicked => {
-            let what = "Raft found inconsistent data and stopped; see the log above";
-            Some(ExitError::new(Exit::Damaged, what))
+            Some(ExitError::failed("Raft crashed; restart this node, and report the panic logged above"))
         }
         Fatal::StorageError(error) => Some(storage_error(format!("Raft stopped: {error}"))),
     }
 }
 
-/// Returns the error for a store that has failed. Only its text is left, which shows whether it is an I/O
-/// error. All others are damaged files or entries.
+/// Returns the error for a store that has failed. Openraft keeps the cause of a `StorageError` private, so only the
+/// text shows whether it is an I/O error. All others are damaged files or entries.
 pub(super) fn storage_error(what: String) -> ExitError {
     let is_io = what.contains("os error") || what.contains("IO error");
     ExitError::new(if is_io { Exit::Io } else { Exit::Damaged }, what)

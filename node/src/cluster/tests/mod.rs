@@ -2,6 +2,7 @@
 
 mod confirmed;
 mod copies;
+mod crashes;
 mod forms;
 mod hostile;
 mod leaders;
