@@ -259,7 +259,16 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::BehindCounted
         | Mutant::NoEmptyEntry
         | Mutant::HelloNotPadded
-        | Mutant::StuckLeaderStays => Theme::Drills,
+        | Mutant::StuckLeaderStays
+        | Mutant::NoBackoff => Theme::Drills,
+        Mutant::SlowLeaderStays
+        | Mutant::LeaderGivesUpKeys
+        | Mutant::UnusedKeysCounted
+        | Mutant::SlowDeviceIsBroken
+        | Mutant::RotationSkipsSlowDisk
+        | Mutant::NoTrial
+        | Mutant::ElectionIgnoresDisks
+        | Mutant::ElectionInterrupted => Theme::Slow,
         Mutant::RepeatNotNoted
         | Mutant::LateAttestationGiven
         | Mutant::AnyBytesConsent

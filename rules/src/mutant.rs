@@ -153,6 +153,24 @@ mutants! {
     HelloNotPadded = "hello not padded",
     /// Let a leader stay while its disk hangs.
     StuckLeaderStays = "stuck leader stays",
+    /// Keep a leader whose network or keystore is too slow.
+    SlowLeaderStays = "slow leader stays",
+    /// Let a leader with a slow disk step down for a node that cannot sign.
+    LeaderGivesUpKeys = "leader gives up its keys",
+    /// Require a successor to hold keys that nobody is requesting.
+    UnusedKeysCounted = "unused keys counted",
+    /// Step down for a device that is known to be just as slow.
+    SlowDeviceIsBroken = "slow device is broken",
+    /// Leave a standby with a slow disk out of the rotation.
+    RotationSkipsSlowDisk = "rotation skips a slow disk",
+    /// Never try a failed device again while another one works.
+    NoTrial = "failed device never tried",
+    /// Repeat a transfer that didn't last, without waiting.
+    NoBackoff = "transfers do not back off",
+    /// Give a candidate no extra time for slow fsyncs.
+    ElectionIgnoresDisks = "election ignores slow disks",
+    /// Stand for election while another candidate is about to win.
+    ElectionInterrupted = "election interrupted",
     /// Forget that a second baker got the same message.
     RepeatNotNoted = "bakers: repeat not noted",
     /// Give a baker an attestation after another one got a later preattestation.

@@ -126,6 +126,20 @@ async fn a_broken_spare_does_not_cost_a_late_signature() {
 }
 
 #[tokio::test]
+async fn a_ledger_that_refuses_an_outdated_preattestation_stays_in_service() {
+    let mut bakery = Bakery::start(&[Model::Ledger; 2], &[Curve::Ed25519], PATIENT).await;
+    let key = bakery.key();
+    let at = bakery.world.next_level_round();
+    bakery.world.insist(&[3], &key, &attestation(&key, at, 0)).await.signature();
+
+    let outdated = consensus(key.curve(), Kind::Preattestation, CHAIN, at, 0);
+    let outcome = bakery.world.insist(&[3], &key, &outdated).await;
+    assert!(matches!(&outcome, Outcome::Refused(500, text) if text.contains("no action is needed")), "{outcome:?}");
+    assert_eq!(bakery.device(1).times_asked(&outdated) + bakery.device(2).times_asked(&outdated), 1);
+    bakery.world.quorate(3, &["key", "check"]).await;
+}
+
+#[tokio::test]
 async fn the_spare_signs_what_a_dead_leader_never_released() {
     let mut bakery = Bakery::start(&[Model::Ledger; 2], &[Curve::P256], "").await;
     // A machine without power closes no connection, as a stopped process.

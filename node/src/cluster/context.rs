@@ -15,6 +15,7 @@ use super::member::RaftNode;
 use super::{Capabilities, View};
 use crate::config::Times;
 use crate::exit::{Exit, ExitError};
+use crate::keys::KeystoreTiming;
 use crate::peers::link::Clients;
 use crate::peers::peer_table::PeerTable;
 use crate::peers::transport::CallError;
@@ -32,6 +33,7 @@ pub(super) struct Context {
     /// Kept up to date by `view_loop`.
     pub(super) view: watch::Sender<View>,
     pub(super) capabilities: watch::Sender<Capabilities>,
+    pub(super) keystore_timing: Mutex<KeystoreTiming>,
     /// Why this node must stop.
     pub(super) exit_error: watch::Sender<Option<ExitError>>,
     pub(super) tasks: Mutex<JoinSet<()>>,

@@ -26,7 +26,7 @@ use super::peer_server::HelloReply;
 use super::{Context, Rivals};
 use crate::config::plus_round_trips;
 use crate::exit::{Exit, ExitError};
-use crate::hello::{Extensions, pad};
+use crate::hello::{Extensions, Latency, pad};
 use crate::peers::peer_table::{NumberedHello, ReceivedHello};
 use crate::peers::transport::{PACKET_MAX, Peer, RequestKind};
 use crate::peers::trust::PeerTrust;
@@ -124,6 +124,9 @@ impl Gossip {
         extensions.trusted_boots = Some(self.context.peers.trusted_boots());
         extensions.shares = capabilities.shares;
         extensions.device_keys = capabilities.device_keys;
+        extensions.trial_keys = capabilities.trial_keys;
+        let keystore = self.context.keystore_timing.lock().last_signature.map(|sample| sample.duration);
+        extensions.latency = Some(Latency { keystore, ..self.context.view.borrow().own_latency() });
         extensions.votes_only = capabilities.votes_only;
         extensions.stuck = self.context.view.borrow().stuck.get(&raft_node.binding.me) == Some(&Stuck::Disk);
         self.rivals.add_rivals(&mut extensions);

@@ -18,7 +18,6 @@ use rules::mutant::{self, Mutant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::capabilities::rank;
 use super::member::RaftNode;
 use super::peer_server::not_handled;
 use super::rivals::MEETING_TIME;
@@ -42,6 +41,17 @@ pub(super) struct LeaderMonitor {
     append_at: Mutex<Instant>,
     /// Held while Raft handles a message of the leader.
     appending: Semaphore,
+    election: Mutex<Option<Election>>,
+}
+
+/// The latest election that this node knows of.
+#[derive(Clone, Copy, Debug)]
+struct Election {
+    term: u64,
+    candidate: u64,
+    started: Instant,
+    /// Whether the previous leader asked for it.
+    is_transfer: bool,
 }
 
 /// Sends heartbeats while this node leads. Runs until it is aborted.
@@ -50,6 +60,30 @@ pub(super) async fn beat(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     while view.wait_for(|view| view.is_leader).await.is_ok() {
         raft_node.raft.trigger().heartbeat().await.ok();
         sleep(context.times.heartbeat).await;
+    }
+}
+
+/// Logs every change of leader. The node that stepped down logs its reason in more detail. Runs until it is aborted.
+pub(super) async fn log_changes(monitor: Arc<LeaderMonitor>) {
+    let mut views = monitor.context.view.subscribe();
+    let mut previous = None;
+    let mut previous_term = 0;
+    while let Ok(view) = views.wait_for(|view| view.leader.is_some() && view.term > previous_term).await {
+        let election = monitor.election.lock().filter(|election| election.term > previous_term);
+        let reason = match previous {
+            None => "this node has started",
+            Some(_) if election.is_some_and(|election| election.is_transfer) => "the previous leader stepped down",
+            Some(id) if view.peers.get(&id).is_some_and(PeerState::has_ended) => "the previous leader exited",
+            Some(_) => "a quorum stopped hearing from the previous leader",
+        };
+        let leader = view.leader;
+        let term = view.term;
+        // Logging can block, which must not hold up the view.
+        drop(view);
+
+        tracing::info!(leader, term, previous, reason, "new leader");
+        previous = leader;
+        previous_term = term;
     }
 }
 
@@ -73,7 +107,35 @@ pub(super) async fn run(monitor: Arc<LeaderMonitor>, raft_node: Arc<RaftNode>) {
 
 impl LeaderMonitor {
     pub(super) fn new(context: Arc<Context>, candidate_filter: CandidateFilter) -> Self {
-        Self { context, candidate_filter, append_at: Mutex::new(Instant::now()), appending: Semaphore::new(1) }
+        Self {
+            context,
+            candidate_filter,
+            append_at: Mutex::new(Instant::now()),
+            appending: Semaphore::new(1),
+            election: Mutex::default(),
+        }
+    }
+
+    /// Records that `candidate` is standing for election in `term`, or has been asked to.
+    pub(super) fn record_election(&self, term: u64, candidate: u64, is_transfer: bool) {
+        let mut election = self.election.lock();
+        // If the target of a transfer doesn't respond, another node stands in the same term.
+        let is_replaced = |known: Election| known.term == term && known.is_transfer && known.candidate != candidate;
+        if election.is_none_or(|known| known.term < term || is_replaced(known)) {
+            *election = Some(Election { term, candidate, started: Instant::now(), is_transfer });
+        }
+    }
+
+    /// Returns whether an election is in progress that may only be waiting for slow disks.
+    pub(super) fn awaits_election(&self) -> bool {
+        let Some(election) = *self.election.lock() else {
+            return false;
+        };
+        let view = self.context.view.borrow();
+        let is_decided = view.term > election.term || (view.term == election.term && view.leader.is_some());
+        let allowance = view.election_allowance(election.candidate, &self.context.times);
+        // The margin covers a write that was already in progress.
+        !is_decided && election.started.elapsed() < allowance.mul_f32(1.5)
     }
 
     /// Lets one message of the leader pass at a time. Openraft stops if it has to note the end of the log for one
@@ -163,10 +225,7 @@ impl LeaderMonitor {
     async fn wait_for_leader_loss(&self, mut silence: impl FnMut(&View) -> Duration) {
         let mut left = |view: &View| {
             let leader = view.leader.and_then(|leader| view.peers.get(&leader));
-            // TCP needs a round trip to repeat a lost packet. Not the one to the leader: the followers must miss it
-            // together, or their turns collide.
-            let limit =
-                view.plus_round_trips(self.context.times.heartbeat.saturating_add(self.context.times.election_max), 1);
+            let limit = view.leader_timeout(&self.context.times);
             let left = limit.saturating_sub(silence(view));
             match leader.is_some_and(PeerState::has_ended) || view.is_only_voter() {
                 _ if view.is_leader => Some(limit),
@@ -203,10 +262,21 @@ impl LeaderMonitor {
         }
         let response = raft_node.raft.pre_vote(request).await.map_err(not_handled)?;
         // The other node cannot win with its shorter log, so this one need not wait for its turn.
-        if followed && its_last < response.last_log_id && self.is_candidate(raft_node) {
+        let is_leader = self.context.view.borrow().is_leader;
+        if !is_leader && its_last < response.last_log_id && self.is_candidate(raft_node) && !self.must_wait(raft_node) {
             raft_node.raft.trigger().elect(true).await.ok();
         }
         Ok(response)
+    }
+
+    /// Returns whether standing now could depose a candidate that is about to win.
+    fn must_wait(&self, raft_node: &RaftNode) -> bool {
+        if let Some(vote) = raft_node.log.durable().vote.filter(|vote| !vote.committed) {
+            self.record_election(vote.leader_id.term, vote.leader_id.voted_for, false);
+        }
+        // The write in progress may be a vote. Raft would act on our request right after it.
+        let is_writing = !raft_node.log.delay().is_zero();
+        (is_writing || self.awaits_election()) && !mutant::active(Mutant::ElectionInterrupted)
     }
 
     /// Tries to become the leader, until there is one.
@@ -228,11 +298,16 @@ impl LeaderMonitor {
         // One after the other, so that the votes are not split.
         let mut wait = FIRST_WAIT.saturating_add(turn.saturating_mul(self.candidate_rank(lost)));
         while timeout(wait, view.wait_for(has_leader)).await.is_err() {
-            let now = view.borrow().term;
+            // The view lags behind a vote that has just been stored.
+            let stored_term = raft_node.log.durable().vote.map_or(0, |vote| vote.leader_id.term);
+            let now = view.borrow().term.max(stored_term);
+            let must_wait = self.must_wait(raft_node);
             wait = if std::mem::replace(&mut term, now) != now {
                 // An election has begun. It may only be slow, or the votes were split all the same.
                 turn = turn.saturating_mul(2).min(self.context.times.response_timeout());
                 turn.saturating_mul(self.candidate_rank(lost).saturating_add(1))
+            } else if must_wait {
+                turn.min(self.context.times.heartbeat).saturating_add(turn.saturating_mul(self.candidate_rank(lost)))
             } else if self.is_candidate(raft_node) {
                 raft_node.raft.trigger().elect(true).await.ok();
                 // Not at the end of a turn, when the next candidate starts.
@@ -246,24 +321,29 @@ impl LeaderMonitor {
         }
     }
 
-    /// Returns the number of candidates that should try before this node.
-    fn candidate_rank(&self, lost: Option<u64>) -> u32 {
-        let own = self.context.own_capabilities().criteria();
+    /// Returns the candidates that should try before this node.
+    fn earlier_candidates(&self, lost: Option<u64>) -> Vec<u64> {
+        let own = self.context.own_capabilities();
         let view = self.context.view.borrow();
-        let own = rank(view.me.unwrap_or_default(), &own);
-        let others = view
-            .live_voters(Liveness::Fresh, &self.context.times)
-            .into_iter()
-            .filter(|(id, _)| Some(*id) != lost && !view.stuck.contains_key(id));
-        let earlier = others.filter(|(id, other)| rank(*id, &other.criteria()) < own);
-        u32::try_from(earlier.count()).unwrap_or_default()
+        let own_rank = own.rank(view.me.unwrap_or_default());
+        let mut others = view.live_voters(Liveness::Fresh, &self.context.times);
+        others.retain(|id, other| Some(*id) != lost && view.keeps_up(*id) && other.rank(*id) < own_rank);
+        others.into_keys().collect()
+    }
+
+    fn candidate_rank(&self, lost: Option<u64>) -> u32 {
+        u32::try_from(self.earlier_candidates(lost).len()).unwrap_or_default()
     }
 
     /// Returns more than a candidate needs until the others have its vote request: on a slow network or
     /// disk, a fixed time would interrupt each attempt.
     fn election_stagger(&self, lost: Option<u64>) -> Duration {
+        let earlier = self.earlier_candidates(lost);
         let view = self.context.view.borrow();
-        let fsync = view.last_fsync.min(self.context.times.heartbeat);
+        let times = &self.context.times;
+        let latencies = view.latencies(times);
+        let candidates = earlier.into_iter().chain(view.me);
+        let fsync = candidates.map(|id| latencies.disk(id)).max().unwrap_or_default().min(times.stuck()).mul_f32(1.5);
         // The third round trip is for a lost packet, which would otherwise split the votes.
         plus_round_trips(fsync, 3, max_rtt_without(&view, lost)).max(TURN_MIN)
     }

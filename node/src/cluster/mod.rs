@@ -5,8 +5,10 @@ pub mod capabilities;
 mod context;
 mod gossip;
 mod join;
+mod latency;
 mod leader_watch;
 mod leadership;
+mod log_format;
 mod member;
 mod membership;
 mod outstanding;
@@ -34,7 +36,7 @@ use raft_store::audit::AuditSink;
 use raft_store::data_dir::DataDir;
 use raft_store::replica::{Clock, Replica};
 use rules::names::Address;
-use rules::state::State;
+use rules::state::{KeyRole, State};
 use tezos::PublicKeyHash;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -61,6 +63,7 @@ use crate::config::{Snapshots, Times};
 use crate::exit::ExitError;
 use crate::hello::Extensions;
 pub use crate::hello::card::{Card, Claim, LastSigned};
+use crate::keys::KeystoreTiming;
 use crate::peers::peer_table::Liveness;
 use crate::peers::pins::PinSet;
 use crate::peers::transport::Transport;
@@ -126,7 +129,11 @@ impl Cluster {
     /// Returns the time limit of a request. It gets two round trips to miss a leader, two to elect the next one, and two
     /// to forward and commit.
     pub(crate) fn deadline(&self) -> Duration {
-        self.plus_round_trips(self.0.context.times.deadline, 6)
+        let deadline = self.0.context.times.deadline;
+        let view = self.0.context.view.borrow();
+        // If every quorum is slow, a retry only adds another commit. The load balancer's timeout leaves this much room.
+        let fsyncs = view.quorum_fsync.saturating_mul(2).min(deadline.div_f32(5.0));
+        view.plus_round_trips(deadline.saturating_add(fsyncs), 6)
     }
 
     /// Returns the clock of this node, as the time since 1970.
@@ -229,13 +236,17 @@ impl Cluster {
         self.0.context.data_dir.close();
     }
 
-    /// Records a request that came through this follower, or directly.
-    pub(crate) fn note_request(&self, follower: Option<u64>) {
-        self.0.leadership.note_request(follower);
+    /// Records a consensus request for `key` that entered the cluster at `entry_node`.
+    pub(crate) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: u64) {
+        self.0.leadership.record_request(key, role, entry_node);
     }
 
-    /// Transfers leadership to the voter that can do most, and waits until another node leads. This
-    /// may be a third one, if the voter does not take over within `election_max`.
+    pub(crate) fn set_keystore_timing(&self, timing: KeystoreTiming) {
+        *self.0.context.keystore_timing.lock() = timing;
+    }
+
+    /// Transfers leadership to the best successor, and waits until another node leads. This
+    /// may be a third one, if the successor does not take over in time.
     pub async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
         self.0.leadership.transfer(deadline).await
     }
@@ -244,21 +255,14 @@ impl Cluster {
     pub(crate) fn leaves_failed_keys(&self, own: &Capabilities) -> bool {
         let view = self.0.context.view.borrow();
         let mut peers = view.live_voters(Liveness::Fresh, &self.0.context.times);
-        peers.retain(|id, _| !view.stuck.contains_key(id));
+        peers.retain(|id, _| view.keeps_up(*id));
         capabilities::leaves_failed_keys(own, &peers)
     }
 
     /// Returns whether this node, if it leads and cannot sign with `key`, will transfer leadership
-    /// to a peer that can. It also counts peers that were silent for a moment: one retry in vain
-    /// costs less than a final error that comes too early.
+    /// to a peer that can.
     pub(crate) fn would_transfer(&self, key: &PublicKeyHash) -> bool {
-        let mut own = self.0.context.own_capabilities();
-        own.can_sign.insert(*key, false);
-        capabilities::better_leader(
-            &own,
-            &self.0.context.view.borrow().live_voters(Liveness::Overdue, &self.0.context.times),
-        )
-        .is_some()
+        self.0.leadership.would_transfer_for(key)
     }
 }
 

@@ -149,6 +149,8 @@ impl Inner {
             }
             Request::PreVote(r) => Response::Vote(self.leader_monitor.pre_vote(raft_node, r).await?),
             Request::TransferLeader(r) => {
+                let next_term = r.from_leader().leader_id.term.saturating_add(1);
+                self.leader_monitor.record_election(next_term, *r.to_node_id(), true);
                 raft.handle_transfer_leader(r).await.map(Response::TransferLeader).map_err(not_handled)?
             }
             Request::Snapshot { .. } => {

@@ -27,6 +27,8 @@ pub(super) struct Progress {
     applying: Option<(Option<u64>, Instant)>,
     /// By node and boot, so that a restart gets new time. This node has no boot here.
     goals: BTreeMap<u64, (Option<Boot>, Goal)>,
+    /// Since when there has been no leader.
+    paused_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,12 +53,15 @@ impl Progress {
         let now = Instant::now();
         self.applying.take_if(|(index, _)| view.applied >= *index);
         let (_, since) = self.applying.get_or_insert((view.committed, now));
-        view.delay = writing.max(since.elapsed());
-        if view.hangs(times) {
+        view.apply_delay = since.elapsed();
+        view.delay = writing.max(view.apply_delay);
+        if view.delay > times.stall() {
             follow_hellos(view);
         }
-        // Four times as long as a leader may be silent, because a cheap disk takes a second now and then.
-        let limit = times.election_max.saturating_mul(4).saturating_add(times.heartbeat);
+        let limit = times.stuck();
+        let quorum_fsync = view.latencies(times).quorum_fsync();
+        view.quorum_fsync = if quorum_fsync > limit { Duration::ZERO } else { quorum_fsync };
+
         let mut positions = BTreeMap::from_iter(view.me.map(|me| (me, (None, stored.min(view.applied), now))));
         let mut stuck = BTreeMap::from_iter(view.me.filter(|_| view.delay > limit).map(|me| (me, Stuck::Disk)));
         // Not only what is committed, because a cluster that commits nothing would reach every goal.
@@ -74,13 +79,32 @@ impl Progress {
         }
         // A node gets missing entries only from a leader.
         if view.followed_leader(times).is_none() || mutant::active(Mutant::BehindCounted) {
-            positions.clear();
-        }
-        for id in self.behind(&positions, newest, view.plus_round_trips(limit, 1)) {
-            stuck.entry(id).or_insert(Stuck::Behind);
+            self.pause(view.committed, limit);
+        } else {
+            self.resume();
+            let limit = view.plus_round_trips(limit.saturating_add(view.quorum_fsync), 1);
+            for id in self.behind(&positions, newest, limit) {
+                stuck.entry(id).or_insert(Stuck::Behind);
+            }
         }
         if !mutant::active(Mutant::HellosCounted) {
             view.stuck = stuck;
+        }
+    }
+
+    /// Stops the clock during an election. Starting over each time would let frequent transfers hide a node that is
+    /// behind, but nobody is to blame for missing an entry that wasn't committed, or for a long outage.
+    fn pause(&mut self, committed: Option<u64>, limit: Duration) {
+        let paused_at = *self.paused_at.get_or_insert_with(Instant::now);
+        self.goals.retain(|_, (_, goal)| goal.index <= committed && paused_at.elapsed() < limit);
+    }
+
+    fn resume(&mut self) {
+        let Some(paused_at) = self.paused_at.take() else {
+            return;
+        };
+        for (_, goal) in self.goals.values_mut() {
+            goal.since = goal.since.checked_add(paused_at.elapsed()).unwrap_or(goal.since);
         }
     }
 
@@ -121,8 +145,10 @@ pub(super) async fn append_idle_noops(context: Arc<Context>, raft_node: Arc<Raft
     let mut view = context.view.subscribe();
     loop {
         let last = view.borrow().last_log;
+        // On slow disks, an empty entry between two levels would delay the next request.
+        let pause = idle_max.saturating_add(view.borrow().quorum_fsync.saturating_mul(3));
         let grown = view.wait_for(|view| view.last_log != last);
-        let is_idle = timeout(idle_max, grown).await.is_err();
+        let is_idle = timeout(pause, grown).await.is_err();
         if is_idle && view.borrow().is_leader && !mutant::active(Mutant::NoEmptyEntry) {
             timeout(idle_max, raft_node.raft.write_blank()).await.ok();
         }

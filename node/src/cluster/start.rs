@@ -65,6 +65,7 @@ impl Cluster {
             raft_node: OnceLock::new(),
             view: watch::Sender::new(View::default()),
             capabilities: watch::Sender::new(Capabilities::default()),
+            keystore_timing: Mutex::default(),
             exit_error: watch::Sender::new(None),
             tasks: Mutex::new(JoinSet::new()),
         });
@@ -73,9 +74,9 @@ impl Cluster {
         let rivals = Arc::new(Rivals::new(Arc::clone(&context), Arc::clone(&leader_monitor)));
         let inner = Arc::new(Inner {
             gossip: Arc::new(Gossip::new(Arc::clone(&context), Arc::clone(&rivals))),
-            leadership: Arc::new(Leadership::new(Arc::clone(&context))),
-            context,
+            leadership: Arc::new(Leadership::new(Arc::clone(&context), Arc::clone(&leader_monitor))),
             leader_monitor,
+            context,
             rivals,
             forward_handler: ForwardHandler::default(),
             pins: pins.clone(),
@@ -185,12 +186,9 @@ impl Cluster {
 
         context.spawn(view_loop::run(Arc::clone(context), inner.pins.clone(), Arc::clone(&raft_node)));
         context.spawn(gossip::run(Arc::clone(&inner.gossip), Arc::clone(&raft_node)));
-        context.spawn(leadership::run(
-            Arc::clone(&inner.leadership),
-            Arc::clone(&inner.leader_monitor),
-            Arc::clone(&raft_node),
-        ));
+        context.spawn(leadership::run(Arc::clone(&inner.leadership), Arc::clone(&raft_node)));
         context.spawn(leader_watch::run(Arc::clone(&inner.leader_monitor), Arc::clone(&raft_node)));
+        context.spawn(leader_watch::log_changes(Arc::clone(&inner.leader_monitor)));
         context.spawn(leader_watch::beat(Arc::clone(context), Arc::clone(&raft_node)));
         context.spawn(progress::append_idle_noops(Arc::clone(context), Arc::clone(&raft_node)));
         context.spawn(peer_watch::run(Arc::clone(context)));

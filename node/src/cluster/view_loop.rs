@@ -100,6 +100,8 @@ pub(super) fn current_view(context: &Context, raft_node: &RaftNode) -> View {
         silent,
         stuck: BTreeMap::new(),
         delay: Duration::ZERO,
+        quorum_fsync: Duration::ZERO,
+        apply_delay: Duration::ZERO,
         members,
     }
 }

@@ -13,7 +13,7 @@ pub(crate) mod tally;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -23,7 +23,9 @@ use status::Note;
 use tezos::PublicKeyHash;
 use tezos::printed::line;
 
-pub(crate) use self::payloads::{Records, SignatureRecord, SigningHistory, VerifiedAnnouncement, WitnessReport};
+pub(crate) use self::payloads::{
+    Latency, Records, SignatureRecord, SigningHistory, VerifiedAnnouncement, WitnessReport,
+};
 use crate::input::foreign;
 use crate::keys::device::Attempt;
 use crate::keys::share::Holdings;
@@ -42,6 +44,8 @@ pub(crate) enum Tag {
     SigningHistory = 7,
     DeviceKeys = 8,
     VotesOnly = 9,
+    Latency = 10,
+    TrialKeys = 11,
 }
 
 impl From<Tag> for u8 {
@@ -69,6 +73,10 @@ pub(crate) struct Extensions {
     pub(crate) device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
     /// Whether the sender has no keystore.
     pub(crate) votes_only: bool,
+    /// Versions up to 0.7.0 don't report their latency.
+    pub(crate) latency: Option<Latency>,
+    /// The failed device keys that the sender would try again as the leader.
+    pub(crate) trial_keys: BTreeSet<PublicKeyHash>,
 }
 
 /// The reason why each malformed extension couldn't be decoded.
@@ -108,6 +116,12 @@ impl Extensions {
         if self.votes_only {
             put(Tag::VotesOnly, Some(Vec::new()));
         }
+        if let Some(latency) = &self.latency {
+            put(Tag::Latency, codec::encode(latency).ok());
+        }
+        if !self.trial_keys.is_empty() {
+            put(Tag::TrialKeys, codec::encode(&self.trial_keys).ok());
+        }
 
         encoded
     }
@@ -125,6 +139,8 @@ impl Extensions {
             signing_history: reader.read(Tag::SigningHistory, codec::decode),
             device_keys: reader.read(Tag::DeviceKeys, codec::decode).unwrap_or_default(),
             votes_only: reader.contains(Tag::VotesOnly),
+            latency: reader.read(Tag::Latency, codec::decode),
+            trial_keys: reader.read(Tag::TrialKeys, codec::decode).unwrap_or_default(),
         };
         (extensions, reader.errors)
     }

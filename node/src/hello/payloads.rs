@@ -1,6 +1,7 @@
-//! The payloads that the chain monitor and the detection of competing clusters send in hellos.
+//! The payloads that the leadership policy, the chain monitor and the detection of competing clusters send in hellos.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use rules::member::{Fingerprint, Member};
 use rules::state::EnrolledKey;
@@ -10,6 +11,17 @@ use tezos::PublicKeyHash;
 
 use super::card::{Card, LastSigned};
 use super::tally::Tally;
+
+/// What a node has measured of its own components.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Latency {
+    /// The duration of the last fsync, or the age of the oldest unfinished write if that is longer.
+    pub(crate) disk: Duration,
+    /// The duration of the last signature in an HSM or a device, if there was one.
+    pub(crate) keystore: Option<Duration>,
+    /// The median round-trip time to each peer.
+    pub(crate) rtts: BTreeMap<u64, Duration>,
+}
 
 /// The state of a node's chain monitor.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

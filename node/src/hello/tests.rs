@@ -1,5 +1,7 @@
 //! Pins the wire format of every extension, because nodes of different versions run together during an upgrade.
 
+use std::time::Duration;
+
 use rules::member::{Fingerprint, Member};
 use tezos::{Curve, Digest, Level, Signature};
 
@@ -45,6 +47,8 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
              05050505050505050505050505050501",
         ),
         (9, ""),
+        (10, "019adadb16010001020001030400"),
+        (11, "01b8bacab10115000000000000000000000000000000000000000000"),
     ];
 
     let mut encoded = BTreeMap::from([(0, note.into()), (1, witness.into())]);
@@ -94,6 +98,12 @@ fn golden_values() -> Extensions {
         }),
         device_keys: [(key, Some(Attempt { entry: 9, message: digest, answer: Answer::Pending }))].into(),
         votes_only: true,
+        latency: Some(Latency {
+            disk: Duration::from_secs(1),
+            keystore: Some(Duration::from_secs(2)),
+            rtts: [(3, Duration::from_secs(4))].into(),
+        }),
+        trial_keys: [key].into(),
     }
 }
 
@@ -128,6 +138,8 @@ fn a_malformed_extension_does_not_affect_the_others() {
         Tag::Announcements,
         Tag::SigningHistory,
         Tag::DeviceKeys,
+        Tag::Latency,
+        Tag::TrialKeys,
     ] {
         let mut encoded = golden_bytes();
         encoded.get_mut(&tag.into()).unwrap().pop();

@@ -30,6 +30,7 @@ mod sealed_store;
 pub mod share;
 pub mod share_file;
 pub mod shared_keys;
+mod timing;
 pub mod token;
 
 #[cfg(test)]
@@ -50,6 +51,7 @@ use crate::config::KeystoreConfig;
 pub use error::SignError;
 pub use keyring::{Keyring, no_bakers};
 use share::Share;
+pub use timing::KeystoreTiming;
 
 /// A secret key.
 pub trait Signer: Send + Sync {
@@ -96,6 +98,11 @@ pub trait Keystore: Send + Sync {
     /// Opens the keystore again to find new keys. The receiver gets a value when that has succeeded
     /// or failed.
     fn refresh(&self) -> Receiver<()>;
+
+    /// Returns how long the keystore takes to sign.
+    fn timing(&self) -> KeystoreTiming {
+        KeystoreTiming::default()
+    }
 
     /// Returns a name for messages.
     fn name(&self) -> String;

@@ -10,13 +10,15 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hsm::parent::{LaunchConfig, Module, ModuleStatus, SharedPinStore, Timeouts, TokenConfig};
+use parking_lot::Mutex;
 use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{Digest, PublicKey, PublicKeyHash, Signature};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::file::no_possession;
-use super::{Keystore, KeystoreProblems, SignError, Signer};
+use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 use crate::config::{KeystoreConfig, TokenSource};
 
 /// The hidden command that runs this program as a module process.
@@ -29,6 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The keystore of one token.
 pub(super) struct TokenKeys {
     module: Arc<Module>,
+    timing: Arc<Mutex<KeystoreTiming>>,
     _notifier: JoinSet<()>,
 }
 
@@ -43,7 +46,7 @@ impl TokenKeys {
                 changes.send_replace(());
             }
         });
-        Self { module, _notifier: notifier }
+        Self { module, timing: Arc::default(), _notifier: notifier }
     }
 
     fn describe(&self, status: &ModuleStatus) -> KeystoreProblems {
@@ -70,9 +73,11 @@ impl Keystore for TokenKeys {
         let status = self.module.status();
         let status = status.borrow();
         match status.keys.get(key) {
-            Some(public_key) => {
-                Ok(Arc::new(TokenSigner { module: Arc::clone(&self.module), public_key: public_key.clone() }))
-            }
+            Some(public_key) => Ok(Arc::new(TokenSigner {
+                module: Arc::clone(&self.module),
+                timing: Arc::clone(&self.timing),
+                public_key: public_key.clone(),
+            })),
             None => Err(self.describe(&status)),
         }
     }
@@ -94,6 +99,10 @@ impl Keystore for TokenKeys {
         self.module.refresh()
     }
 
+    fn timing(&self) -> KeystoreTiming {
+        *self.timing.lock()
+    }
+
     fn name(&self) -> String {
         let config = self.module.config();
         format!("{} in {}", config.token, config.module.display())
@@ -103,14 +112,18 @@ impl Keystore for TokenKeys {
 /// One key of a token.
 struct TokenSigner {
     module: Arc<Module>,
+    timing: Arc<Mutex<KeystoreTiming>>,
     public_key: PublicKey,
 }
 
 impl Signer for TokenSigner {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
         let (module, key) = (Arc::clone(&self.module), self.public_key.hash());
+        let timing = Arc::clone(&self.timing);
         async move {
+            let started = Instant::now();
             let signature = sign(&module, key, grant.message()).await?;
+            timing.lock().record_signature(started);
             let signed = grant.into_signed(signature);
             signed.map_err(|_wrong| wrong_signature(&module, key))
         }

@@ -30,6 +30,7 @@ pub async fn watch(
             capabilities.disk = DiskHealth::Slow;
         }
         capabilities.power = *power.borrow();
+        cluster.set_keystore_timing(keyring.timing());
         cluster.set_capabilities(capabilities);
         tokio::select! {
             () = sleep(interval) => {}

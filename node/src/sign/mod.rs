@@ -124,7 +124,6 @@ impl SignPath {
     async fn run(self: &Arc<Self>, request: SignerRequest, sender: Sender, within: Duration) -> Reply {
         let now = Instant::now();
         let deadline = now.checked_add(within).unwrap_or(now);
-        self.cluster.note_request(sender.node());
         let admitted = match self.admission.admit(request.key()) {
             Ok(admitted) => admitted,
             Err(full) => {
@@ -290,6 +289,10 @@ impl SignPath {
         let refusal = self.head.refuses(message, self.replica.state().keys.get(&key));
         if let Some(refusal) = refusal {
             return Ok(context.refuse(refusal));
+        }
+        let role = self.replica.state().keys.get(&key).map(|enrolled| enrolled.policy.role);
+        if let Some(role) = role {
+            self.cluster.record_request(key, role, context.sender.node().unwrap_or_else(|| self.replica.node_id()));
         }
         self.cluster.wait_for_rivals(key, message).await?;
         let shared = match self.check_shared(context) {

@@ -48,6 +48,9 @@ impl SignPath {
         // The failure may be newer than the capabilities.
         let mut own = self.cluster.capabilities();
         own.add_devices(&self.keyring);
+        if own.trial_keys.contains(key) {
+            return None;
+        }
         self.cluster.leaves_failed_keys(&own).then_some(SignError { restarting: true, ..failure })
     }
 
@@ -70,11 +73,9 @@ impl SignPath {
 
     pub(super) fn cannot_sign(&self, error: &SignError, context: &RequestContext<'_>) -> Failed {
         let key = context.request.key();
-        self.failed(
-            key,
-            error,
-            error.restarting || self.cluster.would_transfer(&key) || self.left_to_peer(&key).is_some(),
-        )
+        // A healthy device that rightly refuses a message causes no transfer, so a retry wouldn't help.
+        let may_transfer = !self.keyring.has_healthy_device(&key) && self.cluster.would_transfer(&key);
+        self.failed(key, error, error.restarting || may_transfer || self.left_to_peer(&key).is_some())
     }
 
     fn failed(&self, key: PublicKeyHash, error: &SignError, soon: bool) -> Failed {

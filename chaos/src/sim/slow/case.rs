@@ -15,6 +15,9 @@ use crate::sim::plan::{KeyPlan, Plan, Theme};
 /// The seed of the fixed case in which the leader has a slow uplink.
 pub(super) const CONGESTED_LEADER: u64 = 1;
 
+/// In this case, neither delay triggers a timeout, but together they make the leader miss the deadline.
+const SLOW_DEVICE_AND_LINK: u64 = 13;
+
 pub(super) enum Script {
     /// One random delay, which is compared with a dead component if it costs levels.
     Drawn(Fault),
@@ -40,7 +43,7 @@ impl Case {
         Self::fixed(seed).unwrap_or_else(|| Self::draw(&mut Dice::new(seed, RngStream::Plan, 0)))
     }
 
-    /// The first seeds reproduce outages that were observed on real nodes.
+    /// The first seeds are fixed cases, most of which were observed on real nodes.
     fn fixed(seed: u64) -> Option<Self> {
         let files = Features::with(Keystore::Files);
         let devices = Features::with(Keystore::TwoDevices);
@@ -65,9 +68,14 @@ impl Case {
             10 => (files, Script::KillLeaders { fsync_ms: 10, limit: ms(250) }),
             11 => (files, Script::KillLeaders { fsync_ms: 17, limit: LEVEL }),
             12 => (files, Script::KillLeaders { fsync_ms: 25, limit: LEVEL }),
+            SLOW_DEVICE_AND_LINK => {
+                (devices, Script::Fixed(vec![Fault { effect: Effect::Ramp(ms(480)), ..congestion }]))
+            }
+            14 => (devices, Script::Fixed(vec![Fault { effect: Effect::Refuses, ..unplug(Leader) }])),
             _ => return None,
         };
-        Some(Self { features, distance_ms: 0, device_latency: ms(5), script })
+        let device_latency = ms(if seed == SLOW_DEVICE_AND_LINK { 1_150 } else { 5 });
+        Some(Self { features, distance_ms: 0, device_latency, script })
     }
 
     fn draw(dice: &mut Dice) -> Self {

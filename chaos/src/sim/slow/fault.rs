@@ -44,6 +44,8 @@ pub(super) enum Effect {
     Sudden(Duration),
     Ramp(Duration),
     Dead,
+    /// A device passes its health checks, but refuses to sign.
+    Refuses,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -115,6 +117,7 @@ impl Fault {
                     sleep(RAMP_STEP).await;
                 }
             }
+            Effect::Refuses => roles.host(self.node).hsm.device.lock().trouble = Some(Trouble::Refuses),
             Effect::Dead => self.kill(world, roles),
         }
     }

@@ -1,4 +1,4 @@
-//! Decides which node should lead, by what each node can do.
+//! What a node can do, and whose device is tried next after a failure.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,8 @@ pub struct Capabilities {
     pub shares: Holdings,
     /// Its keys in devices. One that passes its checks, but has failed a consensus message, has that message.
     pub device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
+    /// The failed device keys that it would try again as the leader. They count as unusable until they have signed.
+    pub trial_keys: BTreeSet<PublicKeyHash>,
     /// Whether it has no keystore.
     pub votes_only: bool,
     /// Whether it is shutting down.
@@ -32,28 +34,16 @@ pub struct Capabilities {
     pub reached_by: BTreeSet<u64>,
 }
 
-/// One reason to prefer a node as leader.
+/// A property that makes a node a better leader than another one with the same keys.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum LeaderCriterion {
-    /// It can sign with this key.
-    Key(PublicKeyHash),
-    /// It has a keystore.
+pub(super) enum Preference {
     Keystore,
-    /// Its disk is neither slow nor full.
-    Disk,
-    /// It does not run on a battery. An unknown power supply counts as mains.
-    Power,
-    /// It is not shutting down.
-    Staying,
-    /// This voter can reach it.
+    FastDisk,
+    DiskSpace,
+    /// An unknown power supply counts as mains.
+    MainsPower,
+    /// This voter can reach the node.
     ReachedBy(u64),
-}
-
-impl LeaderCriterion {
-    /// Returns whether requests fail without it. The others only make them slower, or a failure more likely.
-    const fn is_needed(&self) -> bool {
-        matches!(self, Self::Key(_) | Self::Keystore)
-    }
 }
 
 impl Capabilities {
@@ -64,6 +54,7 @@ impl Capabilities {
             can_sign: hello.can_sign.clone(),
             shares: peer.extensions.shares.clone(),
             device_keys: peer.extensions.device_keys.clone(),
+            trial_keys: peer.extensions.trial_keys.clone(),
             votes_only: peer.extensions.votes_only,
             draining: hello.draining,
             disk: hello.disk,
@@ -77,11 +68,12 @@ impl Capabilities {
         peer.trusted_hello().and_then(|_| Self::of(peer))
     }
 
-    /// Sets [`Self::device_keys`]. A failure counts only for an enabled key.
+    /// Sets [`Self::device_keys`] and [`Self::trial_keys`]. A failure counts only for an enabled key.
     pub(crate) fn add_devices(&mut self, keyring: &Keyring) {
         let keys = keyring.device_keys().into_iter();
         self.device_keys =
             keys.map(|(key, failure)| (key, failure.filter(|_| self.can_sign.contains_key(&key)))).collect();
+        self.trial_keys = keyring.trial_keys().filter(|key| self.can_sign.contains_key(key)).collect();
     }
 
     /// Returns whether the node can sign with a key alone.
@@ -91,23 +83,36 @@ impl Capabilities {
         is_whole && self.can_sign.get(key) == Some(&true)
     }
 
-    /// Returns the criteria that this node meets.
-    pub fn criteria(&self) -> BTreeSet<LeaderCriterion> {
-        let keys = self.can_sign.iter().filter(|(_, can_sign)| **can_sign);
-        let mut criteria: BTreeSet<_> = keys.map(|(key, _)| LeaderCriterion::Key(*key)).collect();
-        criteria.extend((!self.votes_only).then_some(LeaderCriterion::Keystore));
+    pub(super) fn usable_keys(&self) -> BTreeSet<PublicKeyHash> {
+        self.can_sign.iter().filter(|(_, can_sign)| **can_sign).map(|(key, _)| *key).collect()
+    }
+
+    /// Returns the keys that this node would try to sign with as the leader.
+    pub(crate) fn keys_as_leader(&self) -> BTreeSet<PublicKeyHash> {
+        self.usable_keys().union(&self.trial_keys).copied().collect()
+    }
+
+    pub(super) fn preferences(&self) -> BTreeSet<Preference> {
+        let mut preferences: BTreeSet<_> = self.reached_by.iter().copied().map(Preference::ReachedBy).collect();
+        if !self.votes_only {
+            preferences.insert(Preference::Keystore);
+        }
         if matches!(self.disk, DiskHealth::Healthy | DiskHealth::AlmostFull) {
-            criteria.insert(LeaderCriterion::Disk);
+            preferences.insert(Preference::FastDisk);
+        }
+        if self.disk != DiskHealth::Full {
+            preferences.insert(Preference::DiskSpace);
         }
         if matches!(self.power, Power::Mains | Power::Unknown) {
-            criteria.insert(LeaderCriterion::Power);
+            preferences.insert(Preference::MainsPower);
         }
-        if !self.draining {
-            criteria.insert(LeaderCriterion::Staying);
-        }
-        let reached_by = self.reached_by.iter();
-        criteria.extend(reached_by.map(|voter| LeaderCriterion::ReachedBy(*voter)));
-        criteria
+        preferences
+    }
+
+    /// Returns a sort key that puts the most capable node first. It leaves out measurements, so that all nodes arrive
+    /// at the same order in an election.
+    pub(super) fn rank(&self, id: u64) -> impl Ord + use<> {
+        (Reverse(self.usable_keys().len()), self.votes_only, self.draining, Reverse(self.preferences().len()), id)
     }
 
     /// Returns whether this node is of use as a leader: it is not shutting down, and can sign with
@@ -119,7 +124,7 @@ impl Capabilities {
     }
 
     /// Returns whether it could take over from a leader that lacks a key.
-    fn can_take_over(&self) -> bool {
+    pub(super) fn can_take_over(&self) -> bool {
         !self.draining && self.disk != DiskHealth::Full
     }
 
@@ -136,7 +141,7 @@ impl Capabilities {
 /// Returns whether a node gives up the keys that its device has failed, because a peer should try first.
 ///
 /// That is a peer without a failure. If all have one, it is the node whose failure is the oldest, because its device may
-/// work again. Of several that have failed the same message, it is one that was only late, or else the last. So each
+/// work again. Of several that have failed the same message, it is one that may yet sign it, or else the last. So each
 /// device gets a message once, and one node always keeps its keys.
 pub(super) fn leaves_failed_keys(own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> bool {
     let has_all = |peer: &Capabilities| own.can_sign.keys().all(|key| peer.can_try(key) || !own.can_try(key));
@@ -152,48 +157,6 @@ pub(super) fn leaves_failed_keys(own: &Capabilities, peers: &BTreeMap<u64, Capab
         failures.flatten().filter(|it| it.message == oldest.message).max_by_key(|it| (it.answer, it.entry))
     });
     next != own.last_failure()
-}
-
-/// Returns the peer to which a leader transfers leadership automatically, if there is one: it meets
-/// every criterion that the leader meets, and more. A transfer for less would only move the
-/// failure. But a key is worth a battery or a slow disk. Of several peers, it is the one that meets most, then the one with the lowest id.
-///
-/// A key counts only if this node knows it as enrolled. Nodes learn at slightly different times
-/// that a key was enrolled or disabled, and that difference is no capability.
-#[must_use]
-pub fn better_leader(own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> Option<u64> {
-    let counts = |it: &LeaderCriterion| !matches!(it, LeaderCriterion::Key(key) if !own.can_sign.contains_key(key));
-    let is_more = |its: &BTreeSet<_>, own: &BTreeSet<_>| its.is_superset(own) && its != own;
-    let needed = |all: &BTreeSet<_>| all.iter().copied().filter(LeaderCriterion::is_needed).collect();
-    let own = own.criteria();
-    best(peers.iter().filter_map(|(id, peer)| {
-        let its: BTreeSet<_> = peer.criteria().into_iter().filter(counts).collect();
-        (is_more(&its, &own) || peer.can_take_over() && is_more(&needed(&its), &needed(&own))).then_some((*id, its))
-    }))
-}
-
-/// Returns the peer to which a leader transfers leadership on request: the one that meets most
-/// criteria.
-#[must_use]
-pub fn transfer_target(peers: &BTreeMap<u64, Capabilities>) -> Option<u64> {
-    let peers = peers.iter().map(|(id, peer)| (*id, peer.criteria()));
-    best(peers.filter(|(_, criteria)| criteria.contains(&LeaderCriterion::Staying)))
-}
-
-/// Returns the peer with the next id that can do as much as the leader. Only a signature shows that its device works.
-pub(super) fn next_in_turn(me: u64, own: &Capabilities, peers: &BTreeMap<u64, Capabilities>) -> Option<u64> {
-    let is_able = |peer: &Capabilities| peer.may_lead() && peer.criteria().is_superset(&own.criteria());
-    peers.range(me..).chain(peers).find(|(_, peer)| is_able(peer)).map(|(id, _)| *id)
-}
-
-/// Orders nodes by their keys, then by how much else each can do, then by id. The first one should lead.
-pub(super) fn rank(id: u64, criteria: &BTreeSet<LeaderCriterion>) -> (Reverse<[usize; 2]>, u64) {
-    (Reverse([criteria.iter().filter(|it| it.is_needed()).count(), criteria.len()]), id)
-}
-
-fn best(peers: impl Iterator<Item = (u64, BTreeSet<LeaderCriterion>)>) -> Option<u64> {
-    let ranked = peers.map(|(id, criteria)| rank(id, &criteria));
-    ranked.min().map(|(_, id)| id)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which node should lead.
+//! Which nodes are reachable and usable, and whose device is tried next.
 
 use std::time::Duration;
 
@@ -23,40 +23,6 @@ fn can_sign(keys: &[(u8, bool)]) -> Capabilities {
 
 fn peers(all: &[(u64, &Capabilities)]) -> BTreeMap<u64, Capabilities> {
     all.iter().map(|(id, peer)| (*id, (*peer).clone())).collect()
-}
-
-#[test]
-fn a_leader_transfers_only_to_a_strict_superset() {
-    let (one, both) = (can_sign(&[(1, true), (2, false)]), can_sign(&[(1, true), (2, true)]));
-    let other = can_sign(&[(1, false), (2, true)]);
-    assert_eq!(better_leader(&one, &peers(&[(2, &both), (3, &other)])), Some(2));
-    assert_eq!(better_leader(&one, &peers(&[(2, &one), (3, &other)])), None, "equal or different");
-    assert_eq!(better_leader(&both, &peers(&[(2, &one), (3, &other)])), None);
-}
-
-#[test]
-fn a_key_disabled_here_makes_no_better_leader() {
-    let (after, before) = (can_sign(&[(1, true)]), can_sign(&[(1, true), (2, true)]));
-    assert_eq!(better_leader(&after, &peers(&[(2, &before)])), None);
-    assert_eq!(better_leader(&can_sign(&[]), &peers(&[(2, &before)])), None);
-}
-
-#[test]
-fn leaders_that_lack_different_keys_do_not_alternate() {
-    let (one, other) = (can_sign(&[(1, true), (2, false)]), can_sign(&[(1, false), (2, true)]));
-    assert_eq!(better_leader(&one, &peers(&[(2, &other)])), None);
-    assert_eq!(better_leader(&other, &peers(&[(1, &one)])), None);
-}
-
-#[test]
-fn a_leader_that_a_follower_cannot_reach_transfers_leadership() {
-    let reached_by =
-        |voters: &[u64]| Capabilities { reached_by: voters.iter().copied().collect(), ..Capabilities::default() };
-    let (own, all) = (reached_by(&[1, 2]), reached_by(&[1, 2, 3]));
-    assert_eq!(better_leader(&own, &peers(&[(2, &all), (3, &own)])), Some(2));
-    assert_eq!(better_leader(&all, &peers(&[(2, &all), (3, &own)])), None);
-    let other = reached_by(&[2, 3]);
-    assert_eq!(better_leader(&own, &peers(&[(2, &other)])), None);
 }
 
 /// Returns what node 1 knows after node 2 became silent. Node 3 cannot reach `unreachable`.
@@ -88,61 +54,11 @@ fn a_silent_voter_reaches_the_nodes_that_reach_it() {
 }
 
 #[test]
-fn a_bad_disk_battery_or_drain_moves_leadership() {
-    let healthy = can_sign(&[(1, true)]);
-    for worse in [
-        Capabilities { disk: DiskHealth::Slow, ..healthy.clone() },
-        Capabilities { disk: DiskHealth::Full, ..healthy.clone() },
-        Capabilities { power: Power::Battery, ..healthy.clone() },
-        Capabilities { draining: true, ..healthy.clone() },
-    ] {
-        assert_eq!(better_leader(&worse, &peers(&[(3, &healthy)])), Some(3), "{worse:?}");
-        assert_eq!(better_leader(&healthy, &peers(&[(3, &worse)])), None, "{worse:?}");
-    }
-    let unknown = Capabilities { power: Power::Unknown, ..healthy.clone() };
-    let mains = Capabilities { power: Power::Mains, ..healthy };
-    assert_eq!(better_leader(&unknown, &peers(&[(3, &mains)])), None);
-}
-
-#[test]
-fn a_drain_transfers_to_the_most_capable_staying_peer() {
-    let (less, more) = (can_sign(&[(1, true), (2, false)]), can_sign(&[(1, true), (2, true)]));
-    let draining = Capabilities { draining: true, ..more.clone() };
-    assert_eq!(transfer_target(&peers(&[(2, &less), (3, &more)])), Some(3));
-    assert_eq!(transfer_target(&peers(&[(2, &less), (3, &draining)])), Some(2));
-    assert_eq!(transfer_target(&peers(&[(3, &draining)])), None);
-}
-
-#[test]
 fn a_node_that_can_sign_with_no_key_may_not_lead() {
     assert!(can_sign(&[]).may_lead(), "no key is enrolled yet");
     assert!(can_sign(&[(1, false), (2, true)]).may_lead());
     assert!(!can_sign(&[(1, false), (2, false)]).may_lead());
     assert!(!Capabilities { draining: true, ..can_sign(&[(1, true)]) }.may_lead());
-}
-
-#[test]
-fn a_key_is_worth_a_battery_and_a_slow_disk() {
-    let voter = Capabilities { votes_only: true, ..can_sign(&[(1, false)]) };
-    let weak = Capabilities { power: Power::Battery, disk: DiskHealth::Slow, ..can_sign(&[(1, true)]) };
-    assert_eq!(better_leader(&voter, &peers(&[(2, &weak)])), Some(2));
-    assert_eq!(better_leader(&can_sign(&[(1, false)]), &peers(&[(2, &voter), (3, &weak)])), Some(3));
-    assert_eq!(transfer_target(&peers(&[(2, &voter), (3, &weak)])), Some(3));
-    let without_key = Capabilities { can_sign: voter.can_sign.clone(), ..weak.clone() };
-    assert_eq!(better_leader(&without_key, &peers(&[(2, &voter)])), None);
-    for useless in [Capabilities { draining: true, ..weak.clone() }, Capabilities { disk: DiskHealth::Full, ..weak }] {
-        assert_eq!(better_leader(&voter, &peers(&[(2, &useless)])), None);
-    }
-}
-
-#[test]
-fn turns_go_round_and_skip_a_voter_and_a_battery() {
-    let well = can_sign(&[(1, true)]);
-    let voter = Capabilities { votes_only: true, ..can_sign(&[(1, false)]) };
-    let battery = Capabilities { power: Power::Battery, ..well.clone() };
-    assert_eq!(next_in_turn(2, &well, &peers(&[(1, &well), (3, &well)])), Some(3));
-    assert_eq!(next_in_turn(2, &well, &peers(&[(1, &well), (3, &voter)])), Some(1));
-    assert_eq!(next_in_turn(2, &well, &peers(&[(1, &battery), (3, &voter)])), None);
 }
 
 /// Tries every sequence of five messages, each with every set of three devices that refuse it.

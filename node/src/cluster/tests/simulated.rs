@@ -131,8 +131,8 @@ fn simulated_nodes_survive_a_dead_leader_deterministically() {
         assert_eq!(differ, None);
         assert_eq!(events.len(), repeated.len());
     }
-    let (_, other) = run(2, &signer);
-    assert_ne!(events, other, "another seed is another run");
+    // This story leaves little to chance, so two seeds can coincide.
+    assert!((2..10).any(|seed| run(seed, &signer).1 != events), "the seed has no effect on the run");
 }
 
 /// R30. A leader whose token hangs needs to know which other nodes can sign.

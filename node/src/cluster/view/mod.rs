@@ -12,8 +12,10 @@ use rules::state::{NodeRecord, NodeStatus};
 use status::Stuck;
 use tokio::time::Instant;
 
+use super::latency::Latencies;
 use super::{Capabilities, StateCheck, shares};
-use crate::config::{Times, plus_round_trips};
+use crate::config::{RTT_MAX, Times, plus_round_trips};
+use crate::hello::Latency;
 use crate::peers::peer_table::{Liveness, PeerState};
 
 /// What this node knows of its cluster now. It may be old, so it never permits a signature.
@@ -40,6 +42,8 @@ pub struct View {
     pub committed: Option<u64>,
     /// How long the last fsync of the log took.
     pub last_fsync: Duration,
+    /// How long the fastest quorum takes for an fsync. Zero if it is stuck, because waiting longer wouldn't help.
+    pub quorum_fsync: Duration,
     /// All members.
     pub members: BTreeMap<u64, Member>,
     /// The members that vote.
@@ -52,6 +56,8 @@ pub struct View {
     pub stuck: BTreeMap<u64, Stuck>,
     /// How long the oldest entry has waited to be stored or applied on this node.
     pub delay: Duration,
+    /// How long the oldest committed entry has waited to be applied on this node.
+    pub apply_delay: Duration,
     /// The members that vote in the last committed membership; empty until this node knows one.
     pub committed_voters: BTreeSet<u64>,
     /// Whether this node has the same state as the other voters.
@@ -71,15 +77,60 @@ impl View {
         plus_round_trips(time, trips, rtt.unwrap_or_default())
     }
 
+    /// Returns how long a follower tolerates silence from its leader.
+    ///
+    /// TCP needs a round trip to retransmit a lost packet. All followers use the farthest member for that, so that they
+    /// miss the leader together. A link slower than [`RTT_MAX`] is a fault rather than a distance, and earns no extra
+    /// time unless the cluster has no better links.
+    pub(super) fn leader_timeout(&self, times: &Times) -> Duration {
+        let healthy_rtt = self.peers.values().map(PeerState::rtt).filter(|rtt| *rtt < RTT_MAX).max();
+        plus_round_trips(times.heartbeat.saturating_add(times.election_max), 1, healthy_rtt.unwrap_or(RTT_MAX))
+    }
+
+    /// Returns this node's measurements of its disk and links.
+    pub(super) fn own_latency(&self) -> Latency {
+        let measured = self.peers.iter().filter(|(_, peer)| peer.last_trip().is_some());
+        Latency {
+            disk: self.last_fsync.max(self.delay),
+            keystore: None,
+            rtts: measured.map(|(id, peer)| (*id, peer.uncapped_rtt())).collect(),
+        }
+    }
+
+    pub(super) fn latencies(&self, times: &Times) -> Latencies {
+        let latency = |id| match self.peers.get(&id) {
+            // An older version reports nothing, so assume that its disk is like ours.
+            Some(peer) => peer
+                .extensions
+                .latency
+                .clone()
+                .unwrap_or_else(|| Latency { disk: self.last_fsync, ..Latency::default() }),
+            None => self.own_latency(),
+        };
+        let nodes = self.responding_voters(times).map(|id| (id, latency(id))).collect();
+        Latencies { nodes, quorum: self.majority().unwrap_or_default() }
+    }
+
+    /// Returns the extra time that slow disks add to an election of `candidate`. Interrupting the election sooner
+    /// would only start the same writes over.
+    pub(super) fn election_allowance(&self, candidate: u64, times: &Times) -> Duration {
+        if !self.keeps_up(candidate) || mutant::active(Mutant::ElectionIgnoresDisks) {
+            return Duration::ZERO;
+        }
+        self.latencies(times).election(candidate).min(times.stuck().saturating_mul(3))
+    }
+
+    /// Returns whether a node stores and applies entries in time.
+    ///
+    /// **Invariant:** this one predicate decides whether a node is fast enough to count toward fault tolerance, to be
+    /// chosen as a successor, and to be waited for in an election. So a node that counts can also take over.
+    pub(super) fn keeps_up(&self, node: u64) -> bool {
+        !self.stuck.contains_key(&node)
+    }
+
     /// Returns whether this node is stuck.
     pub(crate) fn is_stuck(&self) -> bool {
         self.me.is_some_and(|me| self.stuck.contains_key(&me))
-    }
-
-    /// Returns whether this node is too slow to lead. That is a little more than a second, and no reason for an alarm.
-    pub(super) fn hangs(&self, times: &Times) -> bool {
-        let limit = times.election_max.saturating_mul(2);
-        self.delay > limit.saturating_add(times.heartbeat)
     }
 
     pub(super) fn is_only_voter(&self) -> bool {
@@ -99,7 +150,8 @@ impl View {
     pub fn followed_leader(&self, times: &Times) -> Option<u64> {
         let leader = self.leader?;
         let is_followed = if self.me == Some(leader) {
-            let limit = self.plus_round_trips(times.election_max.saturating_mul(2), 4);
+            let limit =
+                self.plus_round_trips(times.election_max.saturating_add(self.quorum_fsync).saturating_mul(2), 4);
             // The only voter is a majority, and nobody acknowledges its heartbeats.
             self.voters.len() == 1 || self.quorum_ack_at.is_some_and(|at| at.elapsed() < limit)
         } else {
@@ -117,7 +169,7 @@ impl View {
     pub fn may_fail(&self, own: &Capabilities, times: &Times) -> Option<usize> {
         let (mut working, majority) = (self.responding(own, times), self.majority()?);
         working.len().checked_sub(majority)?;
-        working.retain(|id, _| self.followed_leader(times).is_some() && !self.stuck.contains_key(id));
+        working.retain(|id, _| self.followed_leader(times).is_some() && self.keeps_up(*id));
         let partners = |id: u64, among: &BTreeMap<u64, Capabilities>| {
             let is_linked = |other: u64| {
                 (self.reaches(id, other) && self.reaches(other, id)) || mutant::active(Mutant::ReachNotChecked)
@@ -221,12 +273,14 @@ impl View {
         let staying = self.voters.iter().filter(stays).count();
         // If no majority stays, waiting for one would only delay the stop.
         let needed = self.majority().unwrap_or_default().min(staying);
+        let latencies = self.latencies(times);
         let mut successors = self.live_voters(Liveness::Fresh, times);
         successors.retain(|id, _| {
             // A hello is not enough: the last one of the previous leader may be younger than this leadership.
             let acked_at = self.acked_at.get(id);
-            let limit = self.plus_round_trips(times.election_max, 3);
-            let follows = acked_at.is_some_and(|at| at.elapsed() < limit) && !self.stuck.contains_key(id);
+            let append = latencies.rtt(self.me.unwrap_or_default(), *id).saturating_add(latencies.disk(*id));
+            let limit = self.plus_round_trips(times.election_max, 3).max(append.saturating_mul(3));
+            let follows = acked_at.is_some_and(|at| at.elapsed() < limit) && self.keeps_up(*id);
             follows && self.trusted_by(*id).iter().filter(stays).count() >= needed
         });
         successors

@@ -5,8 +5,9 @@
 //! - its signatures are always recorded, and a repeated request does not reach it;
 //! - no request is cancelled. After the time limit the caller gets an error, and a late signature is kept for the next
 //!   grant of that message;
-//! - a consensus message that fails is noted, whatever the error says. `cluster/capabilities` then chooses the node
-//!   whose device is asked next. A refused operation says nothing about the device.
+//! - a consensus message that fails marks the key as failed, and `cluster/capabilities` chooses whose device is asked
+//!   next. Any valid signature clears the mark, but time alone doesn't. Refusing an operation, or a message older than
+//!   one that the device has signed, is no failure.
 //!
 //! **Invariant:** the watermark of a device decides nothing for us. It gets only the message of a grant or a permit, or
 //! a fixed check.
@@ -32,12 +33,13 @@ use tezos::{Digest, Kind, PublicKey, PublicKeyHash, Signature};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+pub(crate) use self::state::TRIAL_AFTER;
 pub use self::state::{Answer, Attempt};
-use self::state::{Key, PATIENCE, State};
+use self::state::{Key, PATIENCE, Position, State};
 pub use self::wire::{Allowed, Wire, WireError, ask_public_key};
-use super::{Keystore, KeystoreProblems, SignError, Signer};
+use super::{Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 
 /// The keystore of one signer.
 pub(super) struct DeviceKeys {
@@ -78,6 +80,18 @@ impl DeviceKeys {
     pub(super) fn keys(&self) -> BTreeMap<PublicKeyHash, Option<Attempt>> {
         let state = self.device.state.borrow();
         state.keys.keys().map(|key| (*key, state.attempt(key))).collect()
+    }
+
+    /// Returns the keys that pass their checks, and whose failure is old enough for another try.
+    pub(super) fn trial_keys(&self) -> Vec<PublicKeyHash> {
+        let state = self.device.state.borrow();
+        let due = state.keys.iter().filter(|(hash, key)| state.ready(hash).is_some() && key.is_due_for_trial());
+        due.map(|(hash, _)| *hash).collect()
+    }
+
+    pub(super) fn is_healthy(&self, key: &PublicKeyHash) -> bool {
+        let state = self.device.state.borrow();
+        state.ready(key).is_some() && state.attempt(key).is_none()
     }
 
     /// Describes the failure of a key that is ready.
@@ -128,6 +142,10 @@ impl Keystore for DeviceKeys {
         result
     }
 
+    fn timing(&self) -> KeystoreTiming {
+        self.device.state.borrow().timing
+    }
+
     fn name(&self) -> String {
         self.device.name()
     }
@@ -159,6 +177,10 @@ impl Device {
             (None, Some(Err(WireError::Refused { status: Some(404), .. }))) => {
                 (format!("cannot use {hash}; unlock its device, and check that it has this key"), false)
             }
+            (None, Some(Err(error @ WireError::Refused { status: Some(403), .. }))) => {
+                let next = "check that its configuration lists the key and allows failing_noop, and that it can access its vault";
+                (format!("failed its check of {hash} ({error}); {next}"), false)
+            }
             (None, Some(Err(error))) => {
                 let next = "plug in and unlock the device with this key, and see devices.md";
                 (format!("failed its check of {hash} ({error}); {next}"), false)
@@ -174,17 +196,24 @@ impl Device {
     /// Sends a request, and notes whether the signer answers in time.
     async fn exchange<T>(&self, _: &Turn, request: impl Future<Output = Result<T, WireError>>) -> Result<T, WireError> {
         let (mut request, late) = (pin!(request), || format!("nothing within {} ms", self.limit.as_millis()));
+        let started = Instant::now();
         let answer = match timeout(self.limit, &mut request).await {
             Ok(answer) => answer,
             Err(_elapsed) => {
-                self.change(|state| state.set_silent(Some(late())));
+                self.change(|state| {
+                    state.set_silent(Some(late()));
+                    state.timing.overdue_request = Some(started);
+                });
                 let answer = timeout(PATIENCE.saturating_sub(self.limit), request).await;
                 answer.unwrap_or_else(|_elapsed| Err(WireError::Silent(late())))
             }
         };
         let silent = if let Err(WireError::Silent(why)) = &answer { Some(why.clone()) } else { None };
         if silent.is_some() || self.state.borrow().silent.is_some() {
-            self.change(|state| state.set_silent(silent));
+            self.change(|state| {
+                state.set_silent(silent);
+                state.timing.overdue_request = None;
+            });
         }
         answer
     }
@@ -234,6 +263,14 @@ impl Device {
     }
 }
 
+/// Identifies a consensus message that is sent to the device.
+#[derive(Clone, Copy)]
+struct Consensus {
+    kind: Kind,
+    position: Position,
+    attempt: Attempt,
+}
+
 /// One key of a device.
 #[derive(Clone)]
 struct DeviceSigner {
@@ -252,17 +289,35 @@ impl DeviceSigner {
     }
 
     /// Asks for a signature in a separate task, which outlives the time limit. It keeps that of a consensus message.
-    async fn ask(&self, turn: Turn, message: &[u8], keep: Option<(Kind, Attempt)>) -> Result<Signature, WireError> {
-        let (Self { device, key }, message) = (self.clone(), Allowed(message.to_vec()));
+    async fn ask(&self, turn: Turn, message: &[u8], consensus: Option<Consensus>) -> Result<Signature, WireError> {
+        let Self { device, key } = self.clone();
+        let message = Allowed(message.to_vec());
         let task = runtime::spawn(async move {
-            device.state.send_modify(|state| state.pending = keep.map(|(_, attempt)| attempt));
-            let answer = device.exchange(&turn, device.wire.sign(&key, &message)).await;
-            let kept =
-                keep.zip(answer.clone().ok()).map(|((kind, attempt), signature)| (kind, (attempt.message, signature)));
-            device.state.send_modify(|state| {
-                state.pending = None;
-                state.key(key.hash()).kept.extend(kept);
-            });
+            device.state.send_modify(|state| state.pending = consensus.map(|consensus| consensus.attempt));
+            // Record the result before `exchange` announces that the signer answers again. Otherwise, a late device
+            // would look failed for a moment, and could lose leadership.
+            let request = async {
+                let started = Instant::now();
+                let signature = device.wire.sign(&key, &message).await?;
+                let Some(Consensus { kind, position, attempt }) = consensus else {
+                    return Ok(signature);
+                };
+
+                // The caller verifies a timely signature, but has stopped waiting for a late one.
+                let is_late_and_valid =
+                    started.elapsed() >= device.limit && key.verify(message.bytes(), &signature).is_ok();
+                device.state.send_modify(|state| {
+                    state.timing.record_signature(started);
+                    state.key(key.hash()).note_position(position);
+                    state.key(key.hash()).kept.insert(kind, (attempt.message, signature.clone()));
+                    if is_late_and_valid {
+                        state.key(key.hash()).note_signature();
+                    }
+                });
+                Ok(signature)
+            };
+            let answer = device.exchange(&turn, request).await;
+            device.state.send_modify(|state| state.pending = None);
             answer
         });
         self.device.unless_silent(task).await?.map_err(|ended| WireError::Silent(ended.to_string()))?
@@ -273,11 +328,13 @@ impl DeviceSigner {
         let (kind, at) = (grant.consensus().kind(), grant.consensus().level_round());
         let message = Digest::of(&[&hash.to_bytes(), grant.message()].concat());
         let attempt = Attempt { entry: grant.entry().index, message, answer: Answer::Failed };
+        let position = Position::new(grant.consensus().chain(), at, kind);
         let turn = self.wait().await?;
+        let is_outdated = device.state.borrow().keys.get(&hash).is_some_and(|key| key.has_passed(position));
         let kept = device.state.borrow().keys.get(&hash).and_then(|key| key.kept.get(&kind).cloned());
         let (answer, is_new) = match kept.filter(|(kept, _)| *kept == message) {
             Some((_, signature)) => (Ok(signature), false),
-            None => (self.ask(turn, grant.message(), Some((kind, attempt))).await, true),
+            None => (self.ask(turn, grant.message(), Some(Consensus { kind, position, attempt })).await, true),
         };
         let (why, restarting) = match answer.map(|signature| grant.into_signed(signature)) {
             Ok(Ok(signed)) => {
@@ -289,6 +346,14 @@ impl DeviceSigner {
             Ok(Err(wrong)) => {
                 device.change(|state| drop(state.key(hash).kept.remove(&kind)));
                 (wrong.to_string(), false)
+            }
+            Err(error @ WireError::Refused { .. }) if is_outdated => {
+                return Err(SignError::new(format!(
+                    "{} refused {kind} {}/{} after signing a later message ({error}); no action is needed",
+                    device.name(),
+                    at.level,
+                    at.round
+                )));
             }
             Err(error) => (error.to_string(), matches!(error, WireError::Silent(_))),
         };

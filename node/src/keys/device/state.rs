@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tezos::{Digest, Kind, PublicKey, PublicKeyHash, Signature};
+use tezos::{ChainId, Digest, Kind, LevelRound, PublicKey, PublicKeyHash, Signature};
 use tokio::time::Instant;
 
 use super::WireError;
+use crate::keys::KeystoreTiming;
 
 /// How long an answer may take. For so long, a silent signer also counts as restarting.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -15,8 +16,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 const IDLE: Duration = Duration::from_secs(30);
 /// The same after an error.
 const RETRY: Duration = Duration::from_secs(2);
-/// How long the first failure since a signature counts. A device may rightly refuse a message that comes late.
-const FIRST_FAILURE: Duration = Duration::from_secs(60);
+/// How long after a failure a device is tried again although another one works.
+pub(crate) const TRIAL_AFTER: Duration = Duration::from_secs(60);
 
 /// A consensus message that a device was asked for. Later ones are greater.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -46,6 +47,7 @@ pub(super) struct State {
     pub(super) silent: Option<(Instant, String)>,
     /// The consensus message that it works on.
     pub(super) pending: Option<Attempt>,
+    pub(super) timing: KeystoreTiming,
     pub(super) keys: BTreeMap<PublicKeyHash, Key>,
 }
 
@@ -58,8 +60,8 @@ pub(super) struct Key {
     /// When it has first failed after that.
     doubted_at: Option<Instant>,
     failure: Option<Failure>,
-    /// The first message that it has failed since its last signature.
-    first_failed: Option<Digest>,
+    /// The highest position that it has signed on each chain.
+    highest: BTreeMap<ChainId, Position>,
     /// The last signature of each kind, with its [`Attempt::message`]. A device refuses to repeat it.
     pub(super) kept: BTreeMap<Kind, (Digest, Signature)>,
 }
@@ -67,8 +69,26 @@ pub(super) struct Key {
 pub(super) struct Failure {
     pub(super) attempt: Attempt,
     pub(super) what: String,
-    /// When it is forgotten, if it was the first.
-    ends_at: Option<Instant>,
+    at: Instant,
+}
+
+/// The place of a message in the order in which a baker normally signs.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Position {
+    chain: ChainId,
+    level_round: LevelRound,
+    phase: u8,
+}
+
+impl Position {
+    pub(super) const fn new(chain: ChainId, level_round: LevelRound, kind: Kind) -> Self {
+        let phase = match kind {
+            Kind::Block => 0,
+            Kind::Preattestation => 1,
+            Kind::Attestation => 2,
+        };
+        Self { chain, level_round, phase }
+    }
 }
 
 impl State {
@@ -110,8 +130,18 @@ impl State {
 }
 
 impl Key {
-    pub(super) fn failure(&self) -> Option<&Failure> {
-        self.failure.as_ref().filter(|failure| failure.ends_at.is_none_or(|end| Instant::now() < end))
+    pub(super) const fn failure(&self) -> Option<&Failure> {
+        self.failure.as_ref()
+    }
+
+    pub(super) fn is_due_for_trial(&self) -> bool {
+        self.failure().is_some_and(|failure| failure.at.elapsed() >= TRIAL_AFTER)
+    }
+
+    /// Returns whether the device has signed a later message. A Ledger has one watermark for all kinds of message, so
+    /// it is right to refuse a preattestation that arrives after its attestation, for example.
+    pub(super) fn has_passed(&self, position: Position) -> bool {
+        self.highest.get(&position.chain).is_some_and(|highest| *highest > position)
     }
 
     pub(super) fn forget_failure(&mut self) {
@@ -119,15 +149,26 @@ impl Key {
     }
 
     pub(super) fn note_failure(&mut self, attempt: Attempt, what: String) {
-        let is_first = *self.first_failed.get_or_insert(attempt.message) == attempt.message;
-        let ends_at = Instant::now().checked_add(FIRST_FAILURE).filter(|_| is_first);
-        self.failure = Some(Failure { attempt, what, ends_at });
+        // A late signature can arrive between the timeout and this call.
+        if self.kept.values().any(|(message, _)| *message == attempt.message) {
+            return;
+        }
+        self.failure = Some(Failure { attempt, what, at: Instant::now() });
         self.doubted_at.get_or_insert_with(Instant::now);
     }
 
-    /// Notes a valid signature that came in time.
+    /// Notes a valid signature, however late it was.
     pub(super) fn note_signature(&mut self) {
-        (self.failure, self.first_failed, self.doubted_at, self.seen_at) = (None, None, None, Some(Instant::now()));
+        self.failure = None;
+        self.doubted_at = None;
+        self.seen_at = Some(Instant::now());
+    }
+
+    /// Notes that the device has raised its own watermark to `position`.
+    pub(super) fn note_position(&mut self, position: Position) {
+        if !self.has_passed(position) {
+            self.highest.insert(position.chain, position);
+        }
     }
 
     pub(super) fn note_check(&mut self, result: Result<PublicKey, WireError>) {

@@ -53,22 +53,41 @@ fn a_foreign_error_is_one_short_line_without_secrets() {
     );
 }
 
+fn position(kind: Kind, level: u32) -> Position {
+    Position::new(
+        tezos::ChainId::MAINNET,
+        tezos::LevelRound { level: tezos::Level::new(level).unwrap(), round: tezos::Round::new(0).unwrap() },
+        kind,
+    )
+}
+
 #[tokio::test(start_paused = true)]
-async fn only_the_first_failure_ends_after_a_minute() {
+async fn a_failure_is_cleared_by_evidence_and_not_by_time() {
     let public = SecretKey::generate(Curve::Ed25519).unwrap().public_key().clone();
-    let stays = async |key: &mut Key, message: u8| {
-        key.note_failure(Attempt { entry: 1, message: Digest::of(&[message]), answer: Answer::Failed }, String::new());
-        key.note_check(Ok(public.clone()));
-        advance(Duration::from_secs(59)).await;
-        assert!(key.failure().is_some());
-        advance(Duration::from_secs(2)).await;
-        key.failure().is_some()
-    };
-    let key = &mut Key::default();
-    assert!(!stays(key, 1).await && !stays(key, 1).await && stays(key, 2).await);
-    key.note_check(Err(WireError::Silent(String::new())));
+    let attempt = Attempt { entry: 1, message: Digest::of(&[1]), answer: Answer::Failed };
+    let mut key = Key::default();
+    key.note_failure(attempt, String::new());
+    advance(Duration::from_secs(59)).await;
+    assert!(!key.is_due_for_trial());
+
+    advance(Duration::from_secs(86_400)).await;
     key.note_check(Ok(public.clone()));
-    assert!(key.failure().is_none() && stays(key, 3).await);
+    assert!(key.failure().is_some() && key.is_due_for_trial());
     key.note_signature();
-    assert!(key.failure().is_none() && !stays(key, 4).await);
+    assert!(key.failure().is_none());
+
+    key.note_failure(attempt, String::new());
+    key.note_check(Err(WireError::Silent(String::new())));
+    key.note_check(Ok(public));
+    assert!(key.failure().is_none(), "the checks saw the outage and its end");
+}
+
+#[test]
+fn a_device_is_right_to_refuse_only_messages_before_its_highest_signature() {
+    let mut key = Key::default();
+    key.note_position(position(Kind::Attestation, 5));
+    key.note_position(position(Kind::Block, 4));
+    assert!(key.has_passed(position(Kind::Preattestation, 5)));
+    assert!(!key.has_passed(position(Kind::Attestation, 5)));
+    assert!(!key.has_passed(position(Kind::Block, 6)));
 }

@@ -49,6 +49,16 @@ impl Keyring {
         self.devices().find_map(|device| device.failure(key))
     }
 
+    /// Returns the failed device keys that are due for another try.
+    pub(crate) fn trial_keys(&self) -> impl Iterator<Item = PublicKeyHash> {
+        self.devices().flat_map(DeviceKeys::trial_keys)
+    }
+
+    /// Returns whether `key` is in a device that passes its checks and has no failure.
+    pub(crate) fn has_healthy_device(&self, key: &PublicKeyHash) -> bool {
+        self.devices().any(|device| device.is_healthy(key))
+    }
+
     pub(super) fn unused_devices(&self) -> impl Iterator<Item = String> {
         let keys = self.device_keys().into_keys().filter(|key| self.files.read().contains_key(key));
         keys.map(|key| {

@@ -21,7 +21,7 @@ use super::sealed_store::SealedKeys;
 use super::share::Shares;
 use super::shared_keys::SharedKeys;
 use super::token::{TokenKeys, token_config};
-use super::{KeyStatus, Keystore, KeystoreProblems, SignError, Signer, Signers};
+use super::{KeyStatus, Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer, Signers};
 use crate::config::{Config, KeystoreConfig};
 use crate::exit::{Exit, ExitError};
 pub use shares::no_bakers;
@@ -237,6 +237,10 @@ impl Keyring {
         let stores = self.stores();
         let errors = stores.flat_map(|store| store.problems().errors);
         errors.chain(self.unused_devices()).chain(self.share_problems()).collect()
+    }
+
+    pub(crate) fn timing(&self) -> KeystoreTiming {
+        self.stores().map(Keystore::timing).fold(KeystoreTiming::default(), KeystoreTiming::merge)
     }
 
     fn stores(&self) -> impl Iterator<Item = &dyn Keystore> {

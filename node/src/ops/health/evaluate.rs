@@ -107,7 +107,7 @@ impl HealthEvaluator {
         if leader.is_some_and(|leader| !facts.view.unreachable.contains(&leader)) {
             self.last_led = Some(now);
         }
-        let can_sign = facts.keys_usable() > 0 || facts.capabilities.can_sign.is_empty();
+        let can_sign = !facts.capabilities.keys_as_leader().is_empty() || facts.capabilities.can_sign.is_empty();
         let is_in_the_way = facts.keys_enabled() == 0 && facts.rivals.iter().any(|it| it.verdict == Verdict::Elsewhere);
         let passes = |check: &Check| match check {
             Check::Voter => facts.view.me.is_some_and(|me| facts.view.voters.contains(&me)),

@@ -1,0 +1,63 @@
+//! Estimates how long each node would take to sign as the leader, or to be elected.
+//!
+//! Every node measures its own disk, keystore and links, and reports the results in its hellos.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::hello::Latency;
+
+/// The measurements of the voters that are running, including this node.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Latencies {
+    pub(super) nodes: BTreeMap<u64, Latency>,
+    /// The number of voters in a quorum.
+    pub(super) quorum: usize,
+}
+
+impl Latencies {
+    pub(super) fn disk(&self, node: u64) -> Duration {
+        self.nodes.get(&node).map_or(Duration::ZERO, |latency| latency.disk)
+    }
+
+    pub(super) fn keystore(&self, node: u64) -> Option<Duration> {
+        self.nodes.get(&node)?.keystore
+    }
+
+    /// Returns the round-trip time between two nodes. If both ends have measured it, the worse result counts.
+    pub(super) fn rtt(&self, one: u64, other: u64) -> Duration {
+        if one == other {
+            return Duration::ZERO;
+        }
+
+        let measured = |from, to| self.nodes.get(&from)?.rtts.get(&to).copied();
+        // An unmeasured link must not look attractive, so assume that it is as bad as the worst one.
+        let worst = || self.nodes.values().flat_map(|latency| latency.rtts.values()).max().copied();
+        measured(one, other).max(measured(other, one)).or_else(worst).unwrap_or_default()
+    }
+
+    /// Returns how long `leader` takes to get an entry onto the disks of a quorum, which needn't include its own.
+    pub(super) fn commit(&self, leader: u64) -> Duration {
+        self.until_quorum(|node| self.rtt(leader, node).saturating_add(self.disk(node)))
+    }
+
+    /// Returns the part of a commit that no choice of leader can avoid.
+    pub(super) fn quorum_fsync(&self) -> Duration {
+        self.until_quorum(|node| self.disk(node))
+    }
+
+    /// Returns how long an election of `candidate` waits for disks before the first heartbeat. The candidate stores
+    /// its vote, the voters store theirs, and the candidate then stores that it has won.
+    pub(super) fn election(&self, candidate: u64) -> Duration {
+        let voters = self.until_quorum(|node| if node == candidate { Duration::ZERO } else { self.disk(node) });
+        self.disk(candidate).saturating_mul(2).saturating_add(voters)
+    }
+
+    /// Returns when the fastest quorum has finished, given the time that each node needs.
+    fn until_quorum(&self, time: impl Fn(u64) -> Duration) -> Duration {
+        let mut times: Vec<Duration> = self.nodes.keys().copied().map(time).collect();
+        times.sort_unstable();
+        times.truncate(self.quorum);
+        times.pop().unwrap_or_default()
+    }
+}

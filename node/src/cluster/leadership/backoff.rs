@@ -1,0 +1,53 @@
+//! Spaces out transfers that don't last.
+//!
+//! If a node leads again and wants to repeat a transfer, the previous one didn't help, so each repetition waits twice
+//! as long.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::policy::{Decision, Reason};
+use crate::config::Times;
+
+const WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// The transfers that this node has made.
+#[derive(Debug, Default)]
+pub(super) struct Backoff(BTreeMap<Decision, Attempt>);
+
+#[derive(Debug)]
+struct Attempt {
+    at: Instant,
+    wait: Duration,
+}
+
+impl Backoff {
+    pub(super) fn record(&mut self, decision: Decision, now: Instant, times: &Times) {
+        // A transfer that lasted much longer than its wait did help.
+        self.0.retain(|_, attempt| now.duration_since(attempt.at) < attempt.wait.saturating_mul(4));
+
+        let wait = match self.0.get(&decision) {
+            Some(previous) => previous.wait.saturating_mul(2),
+            None => first_wait(decision.reason, times),
+        };
+        self.0.insert(decision, Attempt { at: now, wait: wait.min(WAIT_MAX) });
+    }
+
+    /// Returns the transfers that must not be repeated yet.
+    pub(super) fn blocked(&self, now: Instant) -> BTreeSet<Decision> {
+        let waiting = self.0.iter().filter(|(_, attempt)| now.duration_since(attempt.at) < attempt.wait);
+        waiting.map(|(decision, _)| *decision).collect()
+    }
+}
+
+/// The more it costs to stay, the sooner a transfer can be repeated.
+const fn first_wait(reason: Reason, times: &Times) -> Duration {
+    match reason {
+        Reason::MissingKey | Reason::Leaving | Reason::Rotation => Duration::ZERO,
+        Reason::Stalled | Reason::Slow => times.deadline,
+        Reason::DifferentKeys | Reason::Healthier => times.transfer_interval,
+        Reason::Trial | Reason::Faster => times.transfer_interval.saturating_mul(12),
+    }
+}

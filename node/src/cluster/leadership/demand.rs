@@ -1,0 +1,68 @@
+//! Tracks which keys the baker is using, and where its requests enter the cluster.
+//!
+//! Ages are relative to the latest request, so an idle baker's demand doesn't change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rules::state::KeyRole;
+use tezos::PublicKeyHash;
+use tokio::time::Instant;
+
+/// Requests this close together belong to the same level.
+const SAME_LEVEL: Duration = Duration::from_secs(2);
+
+/// A key is no longer in use after a few levels in which only other keys were requested.
+const IN_USE: Duration = Duration::from_secs(15);
+
+/// The consensus requests that the current leader has received.
+#[derive(Debug, Default)]
+pub(super) struct Demand {
+    keys: BTreeMap<PublicKeyHash, KeyUse>,
+    entry_nodes: BTreeMap<u64, Instant>,
+}
+
+#[derive(Debug)]
+struct KeyUse {
+    first: Instant,
+    last: Instant,
+    /// Octez requests a companion key only when it has DAL content, so the key stays in use with its consensus key.
+    companions: BTreeSet<PublicKeyHash>,
+}
+
+impl Demand {
+    pub(super) fn record(&mut self, key: PublicKeyHash, role: KeyRole, entry_node: u64, now: Instant) {
+        self.entry_nodes.retain(|_, last| now.duration_since(*last) < SAME_LEVEL);
+        self.entry_nodes.insert(entry_node, now);
+        self.keys.retain(|_, usage| now.duration_since(usage.last) < IN_USE);
+
+        if role == KeyRole::Companion {
+            // A request doesn't name its delegate, so attach the companion to every key that it could belong to.
+            for consensus in self.keys.values_mut() {
+                consensus.companions.insert(key);
+            }
+            return;
+        }
+
+        let usage = self.keys.entry(key).or_insert(KeyUse { first: now, last: now, companions: BTreeSet::new() });
+        usage.last = now;
+
+        // At a key rotation, requests for the old key stop when those for the new key begin. Waiting for the old key
+        // to expire would cost several levels.
+        let first = usage.first;
+        self.keys.retain(|_, other| other.last >= first || now.duration_since(other.last) < SAME_LEVEL);
+    }
+
+    pub(super) fn keys(&self) -> BTreeSet<PublicKeyHash> {
+        let companions = self.keys.values().flat_map(|usage| &usage.companions).copied();
+        self.keys.keys().copied().chain(companions).collect()
+    }
+
+    pub(super) fn entry_nodes(&self) -> BTreeSet<u64> {
+        self.entry_nodes.keys().copied().collect()
+    }
+
+    pub(super) fn last_request(&self) -> Option<Instant> {
+        self.entry_nodes.values().max().copied()
+    }
+}

@@ -1,0 +1,267 @@
+//! Transfers leadership. [`policy`] makes the decision; this module collects its inputs and carries it out.
+
+mod backoff;
+mod demand;
+mod policy;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rules::mutant::{self, Mutant};
+use rules::state::KeyRole;
+use tezos::PublicKeyHash;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+
+use self::backoff::Backoff;
+use self::demand::Demand;
+use self::policy::{Decision, Reason, Situation};
+use super::log_format::agree_on_format;
+use super::member::RaftNode;
+use super::{Context, LeaderMonitor, View};
+use crate::peers::peer_table::Liveness;
+
+/// Why leadership was not transferred.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum TransferError {
+    /// This node is not the leader.
+    #[error("this node is not the leader")]
+    NotLeader,
+    /// No other voter can take over.
+    #[error("no node can take over now; check the nodes with `quorate cluster status`")]
+    Nobody,
+    /// The other node did not take over in time.
+    #[error("node {0} did not take over in time")]
+    OutOfTime(u64),
+}
+
+/// The last transfer of leadership that this node started.
+///
+/// Openraft cannot cancel a transfer: until another node leads, this one neither proposes entries
+/// nor sends heartbeats. So [`run`] continues the transfer until then.
+#[derive(Clone, Copy, Debug)]
+struct Transfer {
+    /// The term that it ends.
+    term: u64,
+    to: u64,
+    started: Instant,
+}
+
+/// Decides when this node should hand over leadership, and carries out the transfer.
+pub(super) struct Leadership {
+    context: Arc<Context>,
+    monitor: Arc<LeaderMonitor>,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The last moment at which this node wasn't leading.
+    tenure_start: Instant,
+    demand: Demand,
+    /// The policy's current decision, and since when it has been the same.
+    pending: Option<(Decision, Instant)>,
+    transfer: Option<Transfer>,
+    backoff: Backoff,
+}
+
+/// Runs until it is aborted.
+pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
+    let monitor = &leadership.monitor;
+    let context = &leadership.context;
+    let mut tick = interval(context.times.heartbeat);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        raft_node.raft.runtime_config().elect(monitor.is_candidate(&raft_node) && !monitor.awaits_election());
+        if !context.view.borrow().is_leader {
+            leadership.end_tenure();
+            continue;
+        }
+        if leadership.continue_transfer(&raft_node).await {
+            continue;
+        }
+
+        match leadership.next_transfer() {
+            Some(Decision { to, reason }) => {
+                tracing::info!(to, "transferring leadership because {reason}");
+                leadership.start_transfer(&raft_node, to).await;
+            }
+            None => agree_on_format(context, &raft_node.replica).await,
+        }
+    }
+}
+
+impl Leadership {
+    pub(super) fn new(context: Arc<Context>, monitor: Arc<LeaderMonitor>) -> Self {
+        let state = State {
+            tenure_start: Instant::now(),
+            demand: Demand::default(),
+            pending: None,
+            transfer: None,
+            backoff: Backoff::default(),
+        };
+        Self { context, monitor, state: Mutex::new(state) }
+    }
+
+    /// Records a consensus request that has passed the key's policy. Refused requests can't move leadership.
+    pub(super) fn record_request(&self, key: PublicKeyHash, role: KeyRole, entry_node: u64) {
+        self.state.lock().demand.record(key, role, entry_node, Instant::now());
+    }
+
+    /// Returns whether this leader would step down for a peer if it couldn't sign with `key`.
+    pub(super) fn would_transfer_for(&self, key: &PublicKeyHash) -> bool {
+        let view = self.context.view.borrow().clone();
+        let mut situation = self.situation(&view);
+        situation.own.can_sign.insert(*key, false);
+        situation.own.trial_keys.remove(key);
+        // Include peers that were silent for a moment, because a wasted retry costs less than a premature error.
+        situation.successors = view.live_voters(Liveness::Overdue, &self.context.times);
+        situation.successors.retain(|_, successor| successor.can_sign.get(key) == Some(&true));
+        policy::decide(&situation).is_some()
+    }
+
+    fn end_tenure(&self) {
+        let mut state = self.state.lock();
+        state.tenure_start = Instant::now();
+        state.demand = Demand::default();
+        state.pending = None;
+    }
+
+    fn situation(&self, view: &View) -> Situation {
+        let times = &self.context.times;
+        let leader = view.me.unwrap_or_default();
+        let own = self.context.own_capabilities();
+        let keystore = *self.context.keystore_timing.lock();
+        let state = self.state.lock();
+
+        let mut latencies = view.latencies(times);
+        // A measurement from an earlier tenure would end a trial before the keystore was tried.
+        let sample = keystore.last_signature.filter(|sample| sample.finished >= state.tenure_start);
+        latencies.nodes.entry(leader).or_default().keystore = sample.map(|sample| sample.duration);
+
+        let pause = times.deadline..times.deadline.saturating_mul(2);
+        Situation {
+            times: times.clone(),
+            leader,
+            successors: view.successors(times, own.draining),
+            own,
+            latencies,
+            requested_keys: state.demand.keys(),
+            entry_nodes: state.demand.entry_nodes(),
+            apply_delay: view.apply_delay,
+            keystore_overdue: keystore.overdue_request.map(|started| started.elapsed()),
+            is_being_removed: view.is_leaving(),
+            tenure: state.tenure_start.elapsed(),
+            is_between_levels: state.demand.last_request().is_none_or(|at| pause.contains(&at.elapsed())),
+            backed_off: state.backoff.blocked(Instant::now()),
+        }
+    }
+
+    /// Returns the policy's decision once it has held for long enough to rule out a passing disturbance.
+    fn next_transfer(&self) -> Option<Decision> {
+        let times = &self.context.times;
+        let view = self.context.view.borrow().clone();
+        let situation = self.situation(&view);
+        let mut state = self.state.lock();
+        let previous = state.pending.take();
+        let decision = policy::decide(&situation)?;
+        let since = match previous {
+            Some((previous, since)) if previous == decision || mutant::active(Mutant::AskerNotReset) => since,
+            _ => Instant::now(),
+        };
+
+        let is_confirmed = match decision.reason {
+            // Give every peer time to report the same slowdown.
+            Reason::Slow => since.elapsed() >= times.peer_timeout(),
+            // A distant node that restarts reaches one peer several round trips before the other.
+            Reason::Healthier => {
+                let is_spaced = state.transfer.is_none_or(|last| last.started.elapsed() >= times.transfer_interval);
+                is_spaced && since.elapsed() >= view.plus_round_trips(Duration::ZERO, 10)
+            }
+            // The advantage must show in the requests of several levels.
+            Reason::Faster => {
+                let needed = times.transfer_interval.saturating_mul(if situation.is_between_levels { 1 } else { 2 });
+                state.demand.last_request().is_some_and(|last| last.duration_since(since) >= needed)
+            }
+            Reason::MissingKey
+            | Reason::DifferentKeys
+            | Reason::Stalled
+            | Reason::Leaving
+            | Reason::Rotation
+            | Reason::Trial => true,
+        };
+        if !is_confirmed {
+            state.pending = Some((decision, since));
+            return None;
+        }
+
+        state.backoff.record(decision, Instant::now(), times);
+        Some(decision)
+    }
+
+    /// Steps down for the best successor, and waits until another node leads.
+    pub(super) async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
+        let mut view = self.context.view.subscribe();
+        let (raft_node, to) = loop {
+            let now = view.borrow_and_update().clone();
+            let Some(raft_node) = self.context.raft_node.get().filter(|_| now.is_leader) else {
+                return Err(TransferError::NotLeader);
+            };
+            if let Some(&to) = self.situation(&now).ranked_successors().first() {
+                break (raft_node, to);
+            }
+            // A new leader learns only with the first heartbeat which nodes follow it, and a node that has just
+            // restarted is trusted within a second.
+            let alive = now.live_voters(Liveness::Fresh, &self.context.times);
+            if alive.values().all(|voter| voter.draining)
+                || !matches!(timeout_at(deadline, view.changed()).await, Ok(Ok(())))
+            {
+                return Err(TransferError::Nobody);
+            }
+        };
+        tracing::info!(to, "transferring leadership because of a shutdown or an operator's request");
+        self.start_transfer(raft_node, to).await;
+        let moved = |view: &View| view.leader.is_some() && !view.is_leader;
+        let moved = timeout_at(deadline, view.wait_for(moved)).await;
+        let leader = moved.ok().and_then(Result::ok).and_then(|view| view.leader);
+        leader.ok_or(TransferError::OutOfTime(to))
+    }
+
+    /// Asks a voter to take over. [`run`] does the rest.
+    pub(super) async fn start_transfer(&self, raft_node: &RaftNode, to: u64) {
+        let term = self.context.view.borrow().term;
+        self.state.lock().transfer = Some(Transfer { term, to, started: Instant::now() });
+        self.monitor.record_election(term.saturating_add(1), to, true);
+        raft_node.raft.trigger().transfer_leader(to).await.ok();
+    }
+
+    /// Continues a transfer that this leader started, and returns whether there is one. A voter
+    /// that does not take over in time may be dead, so the next live one is asked, whatever it can
+    /// sign: it can transfer leadership again.
+    async fn continue_transfer(&self, raft_node: &RaftNode) -> bool {
+        let Some(Transfer { term, to, started }) = self.state.lock().transfer else {
+            return false;
+        };
+        let view = self.context.view.borrow().clone();
+        if view.term != term {
+            return false;
+        }
+
+        let times = &self.context.times;
+        let limit = view.plus_round_trips(times.election_max, 3).saturating_add(view.election_allowance(to, times));
+        if started.elapsed() < limit {
+            // It ignores a request that comes before the last log entry.
+            raft_node.raft.trigger().transfer_leader(to).await.ok();
+            return true;
+        }
+        let alive = view.live_voters(Liveness::Fresh, times);
+        let later = alive.range((Bound::Excluded(to), Bound::Unbounded));
+        let next = later.chain(&alive).next().map_or(to, |(id, _)| *id);
+        tracing::warn!(to, next, "a node did not take over in time; asking the next one");
+        self.start_transfer(raft_node, next).await;
+        true
+    }
+}

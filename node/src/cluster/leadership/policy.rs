@@ -1,0 +1,273 @@
+//! Decides who should lead. This is a pure function of a [`Situation`], without locks, clocks or Raft.
+//!
+//! Only the leader signs with a full key, so the best leader is the node that can deliver the requested signatures
+//! soonest. Every transfer interrupts signing, though, so a leader stays unless a successor is clearly better.
+//!
+//! **Invariant:** a transfer never gives up something that a more urgent [`Reason`] would win back. That is why
+//! leadership settles.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use rules::mutant::{self, Mutant};
+use tezos::PublicKeyHash;
+
+use crate::cluster::capabilities::{Capabilities, Preference};
+use crate::cluster::latency::Latencies;
+use crate::config::Times;
+use crate::keys::device::TRIAL_AFTER;
+
+/// The smallest saving per signature that is worth a transfer.
+const SAVING_MIN: Duration = Duration::from_millis(20);
+
+/// Everything that the leader takes into account.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Situation {
+    pub(super) times: Times,
+    pub(super) leader: u64,
+    pub(super) own: Capabilities,
+    /// The followers that could be elected now.
+    pub(super) successors: BTreeMap<u64, Capabilities>,
+    pub(super) latencies: Latencies,
+    /// The keys in recent use. Empty until this leader has received a request.
+    pub(super) requested_keys: BTreeSet<PublicKeyHash>,
+    /// The nodes at which the latest requests entered the cluster.
+    pub(super) entry_nodes: BTreeSet<u64>,
+    /// How long the oldest committed entry has been waiting to be applied on the leader.
+    pub(super) apply_delay: Duration,
+    /// How long the leader's keystore has been working on a request, if that exceeds its timeout.
+    pub(super) keystore_overdue: Option<Duration>,
+    /// Whether the leader is being removed from the cluster.
+    pub(super) is_being_removed: bool,
+    /// How long the leader has been leading.
+    pub(super) tenure: Duration,
+    /// Whether a transfer now would fall between two levels, so that no request waits for it.
+    pub(super) is_between_levels: bool,
+    /// Transfers that were tried recently and didn't last.
+    pub(super) backed_off: BTreeSet<Decision>,
+}
+
+/// A transfer of leadership.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Decision {
+    pub(super) to: u64,
+    pub(super) reason: Reason,
+}
+
+/// Why a leader steps down, from the most urgent reason to the least.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Reason {
+    MissingKey,
+    /// Like `MissingKey`, but the successor lacks other keys, which nobody is requesting.
+    DifferentKeys,
+    Stalled,
+    Slow,
+    Leaving,
+    Healthier,
+    Rotation,
+    /// Only a signature shows that a node works again, and only a leader signs.
+    Trial,
+    Faster,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::MissingKey => "the successor can sign with a key that this node cannot",
+            Self::DifferentKeys => "the successor holds the keys that the baker is using now",
+            Self::Stalled => "this node's disk or audit file has stalled",
+            Self::Slow => "this node's network or keystore is too slow",
+            Self::Leaving => "this node is shutting down or being removed",
+            Self::Healthier => "the successor has a better keystore, disk, power supply or connectivity",
+            Self::Rotation => "a scheduled rotation is due",
+            Self::Trial => "the successor was failing or slow, and is due for another try",
+            Self::Faster => "the successor can answer the baker sooner",
+        })
+    }
+}
+
+/// Returns the transfer that the leader should make, or `None` if it should stay.
+pub(super) fn decide(situation: &Situation) -> Option<Decision> {
+    let mut decisions = Vec::new();
+    for to in situation.ranked_successors() {
+        decisions.extend(situation.reason_to_prefer(to).map(|reason| Decision { to, reason }));
+    }
+    decisions.retain(|decision| !situation.backed_off.contains(decision) || mutant::active(Mutant::NoBackoff));
+
+    // Scheduled transfers go around in order of node ID, so that every device gets its turn. Other ties keep the ranking.
+    decisions.into_iter().min_by_key(|&Decision { to, reason }| {
+        let is_scheduled = matches!(reason, Reason::Rotation | Reason::Trial);
+        if is_scheduled { (Reason::Rotation, to.wrapping_sub(situation.leader)) } else { (reason, 0) }
+    })
+}
+
+impl Situation {
+    /// Returns the successors that aren't shutting down, starting with the best one.
+    pub(super) fn ranked_successors(&self) -> Vec<u64> {
+        let mut ranked: Vec<_> = self.successors.iter().filter(|(_, node)| !node.draining).collect();
+        ranked.sort_by_cached_key(|&(&id, node)| {
+            let requested = node.usable_keys().intersection(&self.requested_keys).count();
+            let latency_if_slow = self.signing_latency(id).max(self.times.slow_signature());
+            (Reverse(requested), !node.may_lead(), latency_if_slow, node.rank(id))
+        });
+        ranked.into_iter().map(|(id, _)| *id).collect()
+    }
+
+    fn reason_to_prefer(&self, id: u64) -> Option<Reason> {
+        let successor = self.successors.get(&id)?;
+        if !successor.can_take_over() {
+            return self.is_being_removed.then_some(Reason::Leaving);
+        }
+
+        self.urgent_reason(id, successor)
+            .or_else(|| self.is_being_removed.then_some(Reason::Leaving))
+            .or_else(|| self.routine_reason(id, successor))
+    }
+
+    /// Returns a reason for which the baker is losing signatures, or soon will be.
+    fn urgent_reason(&self, id: u64, successor: &Capabilities) -> Option<Reason> {
+        let own_keys = self.own.keys_as_leader();
+        let its_keys = self.enabled(successor.usable_keys());
+        let is_requested = |key| self.requested_keys.contains(key);
+        // Until the first request arrives, any key could be in use.
+        let loses_key = own_keys.difference(&its_keys).any(|key| is_requested(key) || self.requested_keys.is_empty());
+        let gains_key = its_keys.difference(&own_keys).any(|key| is_requested(key) || own_keys.is_empty());
+
+        if gains_key && !self.keystore_may_finish_before(id) {
+            if its_keys.is_superset(&own_keys) {
+                return Some(Reason::MissingKey);
+            }
+            if !loses_key && !mutant::active(Mutant::UnusedKeysCounted) {
+                return Some(Reason::DifferentKeys);
+            }
+        }
+
+        // A leader with a stalled disk still commits through its followers, but it signs only what it has applied.
+        let is_delivering = self.apply_delay <= self.times.stuck() && !mutant::active(Mutant::LeaderGivesUpKeys);
+        let delay = self.latencies.disk(self.leader).max(self.apply_delay);
+        let is_stalled = delay > self.times.stall() && !mutant::active(Mutant::StuckLeaderStays);
+        // Disks on shared storage slow down together, and a follower's report lags behind, so demand a wide margin.
+        let has_faster_disk = self.latencies.disk(id).saturating_mul(4) < delay;
+        let loses_service = loses_key || !successor.may_lead() || self.is_much_slower(id, self.leader);
+        let is_indispensable = loses_service && is_delivering;
+        if is_stalled && has_faster_disk && !is_indispensable {
+            return Some(Reason::Stalled);
+        }
+
+        let is_slow = self.is_much_slower(self.leader, id) && !mutant::active(Mutant::SlowLeaderStays);
+        (is_slow && !loses_service).then_some(Reason::Slow)
+    }
+
+    /// Returns a reason for a leader that is delivering to step down anyway.
+    fn routine_reason(&self, id: u64, successor: &Capabilities) -> Option<Reason> {
+        let own_keys = self.own.keys_as_leader();
+        let its_keys = self.enabled(successor.usable_keys());
+        let own_preferences = self.preferences(&self.own);
+        let its_preferences = self.preferences(successor);
+        // Links and disks are measured continuously, so a trial would tell us nothing new about them.
+        let keystore = self.latencies.keystore(self.leader).unwrap_or_default();
+        let with_same_keystore = self.cluster_latency(id).saturating_add(keystore);
+        let has_slower_network = self.is_much_longer(with_same_keystore, self.signing_latency(self.leader));
+        let has_stalled_disk = self.latencies.disk(id) > self.times.stall();
+        if has_slower_network || has_stalled_disk || self.keystore_may_finish_before(id) {
+            return None;
+        }
+
+        // A successor that last failed or was slow gets only a trial, which backs off.
+        let is_slow_to_elect = self.latencies.disk(id) >= self.times.election_max;
+        let is_proven = its_keys.is_superset(&own_keys) && !is_slow_to_elect && !self.is_much_slower(id, self.leader);
+        let has_better_keystore = its_keys != own_keys || (self.own.votes_only && !successor.votes_only);
+        if is_proven && has_better_keystore {
+            return Some(Reason::Healthier);
+        }
+        if !its_preferences.is_superset(&own_preferences) {
+            return None;
+        }
+
+        if !is_proven {
+            let has_failed_key = !successor.trial_keys.is_disjoint(&self.requested_keys);
+            let is_due = self.has_led_for(TRIAL_AFTER) && (has_failed_key || self.is_rotation_due());
+            let has_keys = successor.keys_as_leader().is_superset(&own_keys);
+            return (is_due && has_keys && !mutant::active(Mutant::NoTrial)).then_some(Reason::Trial);
+        }
+        if self.own.draining {
+            return Some(Reason::Leaving);
+        }
+        if its_preferences != own_preferences {
+            return Some(Reason::Healthier);
+        }
+        if self.rotation_interval().is_some() {
+            return (self.is_rotation_due() && successor.may_lead()).then_some(Reason::Rotation);
+        }
+
+        let latency = self.signing_latency(self.leader);
+        let saving = latency.saturating_sub(self.signing_latency(id));
+        (saving > SAVING_MIN && saving.saturating_mul(5) > latency).then_some(Reason::Faster)
+    }
+
+    /// Drops the keys that the leader doesn't know as enabled, because nodes learn of changes at different times.
+    fn enabled(&self, mut keys: BTreeSet<PublicKeyHash>) -> BTreeSet<PublicKeyHash> {
+        keys.retain(|key| self.own.can_sign.contains_key(key));
+        keys
+    }
+
+    fn preferences(&self, node: &Capabilities) -> BTreeSet<Preference> {
+        let mut preferences = node.preferences();
+        // Rotation is the only test of a standby's device, which matters more than its slow SD card.
+        if self.rotation_interval().is_some() && !mutant::active(Mutant::RotationSkipsSlowDisk) {
+            preferences.remove(&Preference::FastDisk);
+        }
+        preferences
+    }
+
+    /// Returns the time for forwarding a request to `node`, and for committing its watermark and its signature.
+    fn cluster_latency(&self, node: u64) -> Duration {
+        let forwarding = self.entry_nodes.iter().map(|entry| self.latencies.rtt(*entry, node)).max();
+        // Before the first request, assume that leadership came here for a reason.
+        let forwarding = forwarding.unwrap_or_else(|| self.latencies.rtt(self.leader, node));
+        self.latencies.commit(node).saturating_mul(2).saturating_add(forwarding)
+    }
+
+    /// Returns how long the baker would wait for a signature if `node` were the leader.
+    fn signing_latency(&self, node: u64) -> Duration {
+        // Without a measurement, assume that all keystores are alike.
+        let keystore = self.latencies.keystore(node).or_else(|| self.latencies.keystore(self.leader));
+        self.cluster_latency(node).saturating_add(keystore.unwrap_or_default())
+    }
+
+    fn is_much_slower(&self, node: u64, other: u64) -> bool {
+        self.is_much_longer(self.signing_latency(node), self.signing_latency(other))
+    }
+
+    /// Returns whether `latency` endangers the baker's deadline, and `alternative` saves more than an election costs.
+    fn is_much_longer(&self, latency: Duration, alternative: Duration) -> bool {
+        latency > self.times.slow_signature() && latency.saturating_sub(alternative) > self.times.election_max
+    }
+
+    /// Returns whether the leader's keystore is late, but no later than the successor's would be. That happens when
+    /// they share a slow KMS, and a transfer would only start the wait over.
+    fn keystore_may_finish_before(&self, successor: u64) -> bool {
+        let (Some(waited), Some(needed)) = (self.keystore_overdue, self.latencies.keystore(successor)) else {
+            return false;
+        };
+        let limit = needed.min(self.times.deadline).mul_f32(1.25);
+        waited < limit && !mutant::active(Mutant::SlowDeviceIsBroken)
+    }
+
+    fn rotation_interval(&self) -> Option<Duration> {
+        let has_device = self.successors.values().chain([&self.own]).any(|node| !node.device_keys.is_empty());
+        self.times.turn_ms.map(Duration::from_millis).or_else(|| has_device.then_some(Times::DEVICE_TURN))
+    }
+
+    fn is_rotation_due(&self) -> bool {
+        self.rotation_interval().is_some_and(|interval| self.has_led_for(interval))
+    }
+
+    /// Returns whether `time` is up. The leader waits a little longer for a pause between two levels.
+    fn has_led_for(&self, time: Duration) -> bool {
+        let extension = if self.is_between_levels { Duration::ZERO } else { time.min(self.times.transfer_interval) };
+        self.tenure >= time.saturating_add(extension)
+    }
+}

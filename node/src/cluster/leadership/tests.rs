@@ -1,0 +1,314 @@
+//! The leadership policy as a table, and the bookkeeping that feeds it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rules::member::{DiskHealth, Power};
+
+use super::policy::Reason::{DifferentKeys, Faster, Healthier, Leaving, MissingKey, Rotation, Slow, Stalled, Trial};
+use super::policy::decide;
+use super::*;
+use crate::cluster::Capabilities;
+use crate::cluster::latency::Latencies;
+use crate::config::Times;
+use crate::hello::Latency;
+
+const ACTIVE: u8 = 1;
+const UNUSED: u8 = 2;
+const COMPANION: u8 = 3;
+const HOUR: u64 = 3600;
+
+fn key(number: u8) -> PublicKeyHash {
+    let mut bytes = [number; 21];
+    bytes[0] = 0;
+    PublicKeyHash::from_bytes(&bytes).unwrap()
+}
+
+fn keys(numbers: &[u8]) -> BTreeSet<PublicKeyHash> {
+    numbers.iter().copied().map(key).collect()
+}
+
+/// Three equal nodes on a LAN. Node 1 leads, and receives the requests for one of two keys.
+fn healthy() -> Situation {
+    let node = Capabilities {
+        can_sign: [(key(ACTIVE), true), (key(UNUSED), true)].into(),
+        reached_by: [1, 2, 3].into(),
+        ..Capabilities::default()
+    };
+    let latency = Latency { rtts: [1, 2, 3].map(|id| (id, Duration::ZERO)).into(), ..Latency::default() };
+    Situation {
+        leader: 1,
+        successors: [(2, node.clone()), (3, node.clone())].into(),
+        own: node,
+        latencies: Latencies { nodes: [1, 2, 3].map(|id| (id, latency.clone())).into(), quorum: 2 },
+        requested_keys: keys(&[ACTIVE]),
+        entry_nodes: [1].into(),
+        is_between_levels: true,
+        ..Situation::default()
+    }
+}
+
+/// Two nodes with devices, and a voting-only node.
+fn devices() -> Situation {
+    healthy().votes_only(3).node(1, |node| node.device_keys = [(key(ACTIVE), None)].into())
+}
+
+impl Situation {
+    fn node(mut self, id: u64, change: impl FnOnce(&mut Capabilities)) -> Self {
+        change(self.successors.get_mut(&id).unwrap_or(&mut self.own));
+        self
+    }
+
+    fn holds(self, id: u64, held: &[u8]) -> Self {
+        self.node(id, |node| {
+            node.can_sign = [ACTIVE, UNUSED].map(|number| (key(number), held.contains(&number))).into()
+        })
+    }
+
+    fn votes_only(self, id: u64) -> Self {
+        self.holds(id, &[]).node(id, |node| node.votes_only = true)
+    }
+
+    fn awaits_trial(self, id: u64) -> Self {
+        self.holds(id, &[UNUSED]).node(id, |node| node.trial_keys = keys(&[ACTIVE]))
+    }
+
+    fn battery(self, id: u64) -> Self {
+        self.node(id, |node| node.power = Power::Battery)
+    }
+
+    fn draining(self, id: u64) -> Self {
+        self.node(id, |node| node.draining = true)
+    }
+
+    fn disk(self, id: u64, health: DiskHealth) -> Self {
+        self.node(id, |node| node.disk = health)
+    }
+
+    fn cut_off(self, id: u64, from: u64) -> Self {
+        self.node(id, |node| node.reached_by.retain(|voter| *voter != from))
+    }
+
+    fn latency(mut self, id: u64, change: impl FnOnce(&mut Latency)) -> Self {
+        change(self.latencies.nodes.get_mut(&id).unwrap());
+        self
+    }
+
+    fn fsync(self, id: u64, ms: u64) -> Self {
+        self.latency(id, |latency| latency.disk = Duration::from_millis(ms))
+    }
+
+    fn keystore(self, id: u64, ms: u64) -> Self {
+        self.latency(id, |latency| latency.keystore = Some(Duration::from_millis(ms)))
+    }
+
+    fn uplink(self, id: u64, ms: u64) -> Self {
+        self.latency(id, |latency| latency.rtts = [1, 2, 3].map(|peer| (peer, Duration::from_millis(ms))).into())
+    }
+
+    fn wan(self, ms: u64) -> Self {
+        self.uplink(1, ms).uplink(2, ms).uplink(3, ms)
+    }
+
+    fn overdue(self, ms: u64) -> Self {
+        Self { keystore_overdue: Some(Duration::from_millis(ms)), ..self.holds(1, &[]) }
+    }
+
+    fn requests(self, numbers: &[u8]) -> Self {
+        Self { requested_keys: keys(numbers), ..self }
+    }
+
+    fn via(self, nodes: &[u64]) -> Self {
+        Self { entry_nodes: nodes.iter().copied().collect(), ..self }
+    }
+
+    fn after(self, seconds: u64) -> Self {
+        Self { tenure: Duration::from_secs(seconds), ..self }
+    }
+
+    fn backing_off(self, to: u64, reason: Reason) -> Self {
+        Self { backed_off: [Decision { to, reason }].into(), ..self }
+    }
+
+    fn led_by(mut self, id: u64) -> Self {
+        self.successors.insert(self.leader, self.own.clone());
+        Self { own: self.successors.remove(&id).unwrap(), leader: id, ..self }
+    }
+}
+
+const STAY: Option<Decision> = None;
+
+const fn to(to: u64, reason: Reason) -> Option<Decision> {
+    Some(Decision { to, reason })
+}
+
+#[track_caller]
+fn check(table: &[(&str, Situation, Option<Decision>)]) {
+    for (name, situation, expected) in table {
+        assert_eq!(decide(situation), *expected, "{name}");
+    }
+}
+
+#[test]
+fn leadership_follows_the_requested_keys_r30() {
+    let split = || devices().holds(1, &[UNUSED]).holds(2, &[ACTIVE]);
+    check(&[
+        ("equal nodes", healthy().after(HOUR), STAY),
+        ("lost key", healthy().holds(1, &[UNUSED]), to(2, MissingKey)),
+        ("lost unused key", healthy().holds(1, &[ACTIVE]), to(2, Healthier)),
+        ("most keys first", healthy().holds(1, &[]).holds(2, &[ACTIVE]), to(3, MissingKey)),
+        ("key rotation", split(), to(2, DifferentKeys)),
+        ("after key rotation", split().led_by(2), STAY),
+        ("both keys in use", split().requests(&[ACTIVE, UNUSED]), STAY),
+        ("no request yet", split().requests(&[]), STAY),
+        ("keys just disabled", healthy().node(1, |node| node.can_sign.clear()), STAY),
+        ("idle voting-only leader", devices().led_by(3).requests(&[]), to(1, MissingKey)),
+        ("weak key holder", devices().holds(1, &[]).battery(2).disk(2, DiskHealth::Slow), to(2, MissingKey)),
+        ("key holder shutting down", devices().holds(1, &[]).draining(2), STAY),
+        ("key holder out of space", devices().holds(1, &[]).disk(2, DiskHealth::Full), STAY),
+        ("nobody can sign", devices().holds(1, &[]).holds(2, &[]).battery(1).battery(2), STAY),
+    ]);
+}
+
+#[test]
+fn a_slow_leader_steps_down_only_for_a_clearly_faster_node() {
+    let audit_stalled = Situation { apply_delay: Duration::from_secs(3), ..devices() };
+    let audit_slow = Situation { apply_delay: Duration::from_secs(2), ..devices() };
+    check(&[
+        ("congested leader", healthy().uplink(1, 1_000).via(&[2]), to(2, Slow)),
+        ("congested follower", healthy().uplink(2, 1_000), STAY),
+        ("all links slow", healthy().wan(1_000), STAY),
+        ("congested sole key holder", devices().uplink(1, 1_000).holds(2, &[]), STAY),
+        ("speed before unused keys", devices().uplink(1, 1_000).holds(2, &[ACTIVE]), to(2, Slow)),
+        ("speed before power", devices().uplink(2, 1_000).battery(1), STAY),
+        ("brief stall", healthy().fsync(1, 950), STAY),
+        ("stalled disk", healthy().fsync(1, 1_200), to(2, Stalled)),
+        ("all disks slow", healthy().fsync(1, 1_900).fsync(2, 600).fsync(3, 600), STAY),
+        ("stalled sole key holder", devices().fsync(1, 1_400).holds(2, &[]), STAY),
+        ("stalled audit file", audit_stalled.holds(2, &[UNUSED]), to(2, Stalled)),
+        ("slow audit file, sole key holder", audit_slow.holds(2, &[]), STAY),
+        ("no hand-back before a request", devices().uplink(2, 700).holds(1, &[ACTIVE]).requests(&[]).via(&[]), STAY),
+        ("slow device", devices().keystore(1, 1_600).keystore(2, 100), to(2, Slow)),
+        ("late device", devices().overdue(1_200).keystore(2, 900), to(2, MissingKey)),
+        ("late shared KMS", devices().overdue(1_200).keystore(2, 1_600), STAY),
+        ("hung device, slow standby", devices().overdue(2_600).keystore(2, 9_000), to(2, MissingKey)),
+        ("baker at a distant follower", healthy().wan(100).via(&[3]), to(3, Faster)),
+        ("baker at a nearby follower", healthy().wan(10).via(&[3]), STAY),
+        ("a baker at each follower", healthy().wan(100).via(&[2, 3]), STAY),
+        ("transfer didn't last", healthy().wan(100).via(&[3]).backing_off(3, Faster), STAY),
+    ]);
+}
+
+#[test]
+fn a_delivering_leader_steps_down_only_for_a_strictly_healthier_node() {
+    let being_removed = Situation { is_being_removed: true, ..devices() };
+    check(&[
+        ("slow disk", healthy().disk(1, DiskHealth::Slow), to(2, Healthier)),
+        ("full disk", devices().disk(1, DiskHealth::Full), to(2, Healthier)),
+        ("battery", healthy().battery(1).battery(2), to(3, Healthier)),
+        ("unknown power", healthy().node(2, |node| node.power = Power::Mains), STAY),
+        ("broken link", healthy().cut_off(1, 2).cut_off(2, 1), to(3, Healthier)),
+        ("different weaknesses", devices().battery(1).cut_off(2, 3), STAY),
+        ("shutdown", healthy().draining(1).draining(2), to(3, Leaving)),
+        ("removal", being_removed.holds(2, &[]), to(2, Leaving)),
+    ]);
+}
+
+#[test]
+fn every_device_gets_its_turn() {
+    let three_devices = || devices().node(3, |node| *node = healthy().own);
+    check(&[
+        ("not due", devices().after(HOUR - 1), STAY),
+        ("due", devices().after(HOUR), to(2, Rotation)),
+        ("in the middle of a level", Situation { is_between_levels: false, ..devices().after(HOUR) }, STAY),
+        ("next ID", three_devices().led_by(2).after(HOUR), to(3, Rotation)),
+        ("skips a voting-only node", devices().led_by(2).after(HOUR), to(1, Rotation)),
+        ("skips a battery", devices().battery(2).after(HOUR), STAY),
+        ("skips a congested node", devices().uplink(2, 1_000).after(HOUR), STAY),
+        ("skips a stalled disk", devices().fsync(2, 1_500).after(HOUR), STAY),
+        ("includes an SD card", devices().disk(2, DiskHealth::Slow).after(HOUR), to(2, Rotation)),
+        ("an SD card keeps its turn", devices().disk(1, DiskHealth::Slow), STAY),
+        ("failed device", devices().awaits_trial(2).after(60), to(2, Trial)),
+        ("failed device on trial", devices().awaits_trial(1), STAY),
+        ("failed trial", devices().awaits_trial(2).after(60).backing_off(2, Trial), STAY),
+        ("unplugged device", devices().holds(2, &[]).after(HOUR), STAY),
+        ("formerly slow device", devices().keystore(1, 5).keystore(2, 3_000).after(HOUR), to(2, Trial)),
+    ]);
+}
+
+#[test]
+fn a_requested_transfer_picks_the_best_node_that_stays() {
+    assert_eq!(healthy().holds(2, &[UNUSED]).ranked_successors(), [3, 2]);
+    assert_eq!(healthy().holds(2, &[UNUSED]).draining(3).ranked_successors(), [2]);
+    assert_eq!(healthy().uplink(2, 1_000).battery(3).ranked_successors(), [3, 2]);
+    assert_eq!(healthy().votes_only(2).battery(3).uplink(3, 1_000).ranked_successors(), [3, 2]);
+}
+
+#[test]
+fn leadership_settles_under_any_three_faults_even_without_backoff() {
+    let faults: [fn(Situation, u64) -> Situation; 12] = [
+        |situation, id| situation.holds(id, &[]),
+        |situation, id| situation.holds(id, &[ACTIVE]),
+        |situation, id| situation.holds(id, &[UNUSED]),
+        |situation, id| situation.disk(id, DiskHealth::Slow).fsync(id, 400),
+        |situation, id| situation.fsync(id, 1_800),
+        |situation, id| situation.uplink(id, 300),
+        |situation, id| situation.uplink(id, 1_000),
+        |situation, id| situation.keystore(id, 800),
+        |situation, id| situation.keystore(id, 2_500),
+        |situation, id| situation.via(&[id]),
+        Situation::battery,
+        Situation::votes_only,
+    ];
+    let mut situations = vec![healthy().keystore(1, 5).keystore(2, 5).keystore(3, 5)];
+    for _ in 0..3 {
+        for situation in std::mem::take(&mut situations) {
+            situations.extend(faults.iter().flat_map(|fault| [1, 2, 3].map(|id| fault(situation.clone(), id))));
+        }
+    }
+
+    for mut situation in situations {
+        let mut transfers = BTreeMap::new();
+        while let Some(decision) = decide(&situation) {
+            assert!(transfers.insert(situation.leader, decision).is_none(), "{transfers:?} in {situation:?}");
+            situation = situation.led_by(decision.to);
+        }
+    }
+}
+
+/// Returns the keys in use after these requests, each given as a time in seconds and a key.
+fn keys_in_use(requests: &[(u64, u8)]) -> BTreeSet<PublicKeyHash> {
+    let start = Instant::now();
+    let mut demand = Demand::default();
+    for &(second, number) in requests {
+        let role = if number == COMPANION { KeyRole::Companion } else { KeyRole::Consensus };
+        demand.record(key(number), role, 1, start.checked_add(Duration::from_secs(second)).unwrap());
+    }
+    demand.keys()
+}
+
+#[test]
+fn a_new_key_replaces_the_old_one_unless_both_are_requested() {
+    assert_eq!(keys_in_use(&[(0, 1), (6, 1), (12, 2)]), keys(&[2]));
+    assert_eq!(keys_in_use(&[(0, 1), (0, 2), (1, 1), (6, 2)]), keys(&[1, 2]));
+    assert_eq!(keys_in_use(&[(0, 1), (0, 2), (6, 2), (12, 2), (18, 2)]), keys(&[2]));
+}
+
+#[test]
+fn a_companion_key_is_in_use_as_long_as_its_consensus_key() {
+    assert_eq!(keys_in_use(&[(0, 1), (3, COMPANION), (12, 1), (24, 1)]), keys(&[1, COMPANION]));
+    assert_eq!(keys_in_use(&[(0, 1), (0, COMPANION), (6, 2)]), keys(&[2]));
+    assert_eq!(keys_in_use(&[(0, COMPANION)]), keys(&[]));
+}
+
+#[test]
+fn a_repeated_transfer_waits_twice_as_long_until_one_lasts() {
+    let start = Instant::now();
+    let at = |second| start.checked_add(Duration::from_secs(second)).unwrap();
+    let decision = Decision { to: 2, reason: Healthier };
+    let mut backoff = Backoff::default();
+    for (transferred, still_blocked, free) in [(0, 9, 10), (10, 29, 30), (30, 69, 70), (500, 509, 510)] {
+        backoff.record(decision, at(transferred), &Times::default());
+        assert_eq!(backoff.blocked(at(still_blocked)), [decision].into());
+        assert_eq!(backoff.blocked(at(free)), [].into());
+    }
+}
