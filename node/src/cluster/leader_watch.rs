@@ -71,7 +71,7 @@ pub(super) async fn log_changes(monitor: Arc<LeaderMonitor>) {
     while let Ok(view) = views.wait_for(|view| view.leader.is_some() && view.term > previous_term).await {
         let election = monitor.election.lock().filter(|election| election.term > previous_term);
         let reason = match previous {
-            None => "this node has started",
+            None => "first leader seen since this node started",
             Some(_) if election.is_some_and(|election| election.is_transfer) => "the previous leader stepped down",
             Some(id) if view.peers.get(&id).is_some_and(PeerState::has_ended) => "the previous leader exited",
             Some(_) => "a quorum stopped hearing from the previous leader",

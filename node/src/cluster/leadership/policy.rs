@@ -75,14 +75,14 @@ pub(super) enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
-            Self::MissingKey => "the successor can sign with a key that this node cannot",
+            Self::MissingKey => "a key is missing, failing or timing out on this node",
             Self::DifferentKeys => "the successor holds the keys that the baker is using now",
             Self::Stalled => "this node's disk or audit file has stalled",
             Self::Slow => "this node's network or keystore is too slow",
             Self::Leaving => "this node is shutting down or being removed",
             Self::Healthier => "the successor has a better keystore, disk, power supply or connectivity",
             Self::Rotation => "a scheduled rotation is due",
-            Self::Trial => "the successor was failing or slow, and is due for another try",
+            Self::Trial => "it is time to test whether the successor has recovered",
             Self::Faster => "the successor can answer the baker sooner",
         })
     }

@@ -165,9 +165,10 @@ impl Device {
     fn problem(&self, state: &State, hash: &PublicKeyHash) -> Option<SignError> {
         let key = state.keys.get(hash)?;
         let (what, restarting) = match (&state.silent, &key.checked) {
-            (Some((since, why)), _) => {
-                (format!("does not answer ({why}); start it, and look at its device"), since.elapsed() < PATIENCE)
-            }
+            (Some((since, why)), _) => (
+                format!("does not answer ({why}); it is stopped, or its device is slow or hung"),
+                since.elapsed() < PATIENCE,
+            ),
             (None, None) => ("is not checked yet".to_owned(), true),
             (None, Some(Ok(_))) => return key.failure().map(|failure| SignError::new(&failure.what)),
             (None, Some(Err(WireError::Refused { status: Some(401), .. }))) => (
@@ -358,7 +359,8 @@ impl DeviceSigner {
             Err(error) => (error.to_string(), matches!(error, WireError::Silent(_))),
         };
         let what = format!(
-            "{} did not sign {kind} {}/{} ({why}); look at its device, then run `quorate key reload` on that node",
+            "{} did not sign {kind} {}/{} ({why}); check its device, which Quorate will retry by itself \
+             (`quorate key reload` on that node clears this error without a retry)",
             device.name(),
             at.level,
             at.round
