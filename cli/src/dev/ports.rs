@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use node::exit::ExitError;
 use parking_lot::Mutex;
+use tokio::net::TcpSocket;
 
 /// The ports of one node, all on 127.0.0.1.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -79,15 +80,20 @@ impl Ports {
 
     /// Returns the first port that a node cannot listen on now, and why.
     pub(super) fn unavailable(&self) -> Option<(u16, io::Error)> {
-        self.all().into_iter().find_map(|port| {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-            listener.err().map(|error| (port, error))
-        })
+        self.all().into_iter().find_map(|port| probe(port).err().map(|error| (port, error)))
     }
 
     const fn all(&self) -> [u16; 3] {
         [self.signer, self.peers, self.ops]
     }
+}
+
+/// Binds to a port without listening on it. A process that another thread is spawning inherits the socket for a
+/// moment, and a listening socket would keep the port busy until then.
+fn probe(port: u16) -> io::Result<()> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())
 }
 
 fn reserve(first: u16) -> io::Result<UnixDatagram> {
@@ -115,6 +121,22 @@ mod tests {
         for ports in (0..500).flat_map(|_| Ports::plan(0, 3).unwrap()) {
             assert!(ports.all().iter().all(|port| seen.insert(*port)));
         }
+    }
+
+    #[test]
+    fn probed_ports_stay_available_while_another_thread_spawns_processes() {
+        let ports = Ports::plan(0, 1).unwrap()[0];
+        let spawner = std::thread::spawn(|| {
+            for _ in 0..200 {
+                std::process::Command::new("true").status().unwrap();
+            }
+        });
+
+        while !spawner.is_finished() {
+            let unavailable = ports.unavailable();
+            assert!(unavailable.is_none(), "{unavailable:?}");
+        }
+        spawner.join().unwrap();
     }
 
     #[test]
