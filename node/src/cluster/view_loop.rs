@@ -18,6 +18,9 @@ use crate::exit::{Exit, ExitError};
 use crate::peers::peer_table::Liveness;
 use crate::peers::pins::PinSet;
 
+/// Openraft reports a panic in its state machine's task as a storage error with this text.
+const STATE_MACHINE_GONE: &str = "cannot send to sm::Worker";
+
 /// Runs until it is aborted, or Raft ends.
 pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<RaftNode>) {
     let (mut is_closed, mut progress) = (false, Progress::default());
@@ -118,10 +121,12 @@ fn ago(elapsed: Duration) -> Option<Instant> {
 pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
     match fatal {
         Fatal::Stopped => None,
-        Fatal::Panicked => {
-            Some(ExitError::failed("Raft crashed; restart this node, and report the panic logged above"))
+        Fatal::StorageError(error) if !error.to_string().contains(STATE_MACHINE_GONE) => {
+            Some(storage_error(format!("Raft stopped: {error}")))
         }
-        Fatal::StorageError(error) => Some(storage_error(format!("Raft stopped: {error}"))),
+        Fatal::Panicked | Fatal::StorageError(_) => {
+            Some(ExitError::failed("Raft crashed; restart this node, and report the error logged above"))
+        }
     }
 }
 
@@ -130,4 +135,25 @@ pub(super) fn exit_error(fatal: &Fatal<Types>) -> Option<ExitError> {
 pub(super) fn storage_error(what: String) -> ExitError {
     let is_io = what.contains("os error") || what.contains("IO error");
     ExitError::new(if is_io { Exit::Io } else { Exit::Damaged }, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::StorageError;
+    use openraft::type_config::TypeConfigExt as _;
+
+    use super::*;
+
+    fn exit_after(cause: &str) -> Exit {
+        let error = StorageError::write_state_machine(Types::err_from_string(cause));
+        exit_error(&Fatal::StorageError(error)).unwrap().exit
+    }
+
+    #[test]
+    fn only_damaged_data_prevents_a_restart() {
+        assert_eq!(exit_error(&Fatal::Panicked).unwrap().exit, Exit::Failed);
+        assert_eq!(exit_after("cannot send to sm::Worker"), Exit::Failed);
+        assert_eq!(exit_after("No space left on device (os error 28)"), Exit::Io);
+        assert_eq!(exit_after("entries are missing before log entry 7"), Exit::Damaged);
+    }
 }
