@@ -161,6 +161,14 @@ impl Device {
         self.changes.send_replace(());
     }
 
+    fn note_signature(&self, hash: PublicKeyHash) {
+        let had_failed = self.state.borrow().keys.get(&hash).is_some_and(|key| key.failure().is_some());
+        self.state.send_modify(|state| state.key(hash).note_signature());
+        if had_failed {
+            tracing::info!(key = %hash, "{} is signing again", self.name());
+        }
+    }
+
     /// Says what is wrong with a key, and what to do.
     fn problem(&self, state: &State, hash: &PublicKeyHash) -> Option<SignError> {
         let key = state.keys.get(hash)?;
@@ -311,10 +319,10 @@ impl DeviceSigner {
                     state.timing.record_signature(started);
                     state.key(key.hash()).note_position(position);
                     state.key(key.hash()).kept.insert(kind, (attempt.message, signature.clone()));
-                    if is_late_and_valid {
-                        state.key(key.hash()).note_signature();
-                    }
                 });
+                if is_late_and_valid {
+                    device.note_signature(key.hash());
+                }
                 Ok(signature)
             };
             let answer = device.exchange(&turn, request).await;
@@ -340,7 +348,7 @@ impl DeviceSigner {
         let (why, restarting) = match answer.map(|signature| grant.into_signed(signature)) {
             Ok(Ok(signed)) => {
                 if is_new {
-                    device.state.send_modify(|state| state.key(hash).note_signature());
+                    device.note_signature(hash);
                 }
                 return Ok(signed);
             }
