@@ -17,7 +17,8 @@ fn lines(world: &World, id: u64, peer: u64) -> Vec<String> {
     let log = fs::read_to_string(world.node(id).log()).unwrap();
     let about = [&format!("peer={peer}"), "accept", "leader_watch", "openraft"];
     let lines = log.lines().filter(|line| about.iter().any(|part| line.contains(part)));
-    lines.map(str::to_owned).collect()
+    // Every election is logged, whether or not a peer has failed.
+    lines.filter(|line| !line.contains("new leader")).map(str::to_owned).collect()
 }
 
 /// How much the other nodes have logged before something happens to `peer`.
@@ -75,6 +76,8 @@ async fn a_dead_peer_costs_one_line_and_its_return_another() {
     let before = Before::now(&world, peer);
     world.kill(peer);
     before.only(&world, gone).await;
+    let log = fs::read_to_string(world.node(world.leader().await).log()).unwrap();
+    assert!(log.contains("the previous leader exited"), "{log}");
 
     // Another node listens there, so TLS fails.
     let data = world.node(peer).data_dir();

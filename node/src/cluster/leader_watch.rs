@@ -269,7 +269,8 @@ impl LeaderMonitor {
         Ok(response)
     }
 
-    /// Returns whether standing now could depose a candidate that is about to win.
+    /// Records the election in which this node has just voted, and returns whether standing now could depose a
+    /// candidate that is about to win.
     fn must_wait(&self, raft_node: &RaftNode) -> bool {
         if let Some(vote) = raft_node.log.durable().vote.filter(|vote| !vote.committed) {
             self.record_election(vote.leader_id.term, vote.leader_id.voted_for, false);
