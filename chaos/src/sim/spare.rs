@@ -4,6 +4,7 @@
 //! baker gets signatures. The bakers are silent meanwhile, because an idle cluster shows least.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,10 @@ use super::world::World;
 
 /// For how long the status must say that a node may fail.
 const GREEN: Duration = Duration::from_secs(5);
+
+/// The status rightly reports no fault tolerance while leadership is changing hands. Some schedules rotate it more
+/// often than [`GREEN`], so for them a gap this short doesn't restart the wait.
+const TRANSFER_GAP: Duration = Duration::from_millis(300);
 
 /// How many requests come at once, so that a message has several entries.
 const BURST: u32 = 12;
@@ -54,14 +59,17 @@ pub(super) async fn try_promise(
             world.history.fault_ended(fault);
         }
     };
-    let (began, mut green) = (Instant::now(), BTreeMap::<Machine, Instant>::new());
-    while green.values().all(|since| since.elapsed() < GREEN) {
+    let began = Instant::now();
+    let gap_max = if world.plan.features.turn_ms.is_some() { TRANSFER_GAP } else { Duration::ZERO };
+    let mut green = BTreeMap::<Machine, Range<Instant>>::new();
+    while green.values().all(|period| period.end.duration_since(period.start) < GREEN) {
+        let now = Instant::now();
         for machine in machines {
-            match world.host(*machine).and_then(|host| host.may_fail()) {
-                Some(1..) => drop(green.entry(*machine).or_insert_with(Instant::now)),
-                Some(0) | None => drop(green.remove(machine)),
+            if world.host(*machine).and_then(|host| host.may_fail()) > Some(0) {
+                green.entry(*machine).or_insert(now..now).end = now;
             }
         }
+        green.retain(|_, period| now.duration_since(period.end) <= gap_max);
         if green.is_empty() && harm.is_some() && began.elapsed() > Duration::from_secs(1) {
             world.coverage.count("status: detected a partial failure");
             end(harm.take());
