@@ -198,8 +198,27 @@ fn seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
         (Mutant::NoWaitAtStart, 12),
     ];
     let story = stories.into_iter().find(|(of, _)| *of == mutant);
-    let (first, step) = story.map_or((1, 1), |(_, first)| (first, rivals::COUNT));
+    let (first, step) = story.map_or((first_seed(mutant), 1), |(_, first)| (first, rivals::COUNT));
     std::iter::successors(Some(first), move |seed: &u64| seed.checked_add(step))
+}
+
+/// Returns the seed of the fixed case or drill that exposes a mutant, so that the search skips the unrelated ones.
+const fn first_seed(mutant: Mutant) -> u64 {
+    match mutant {
+        Mutant::ElectionIgnoresDisks => 2,
+        Mutant::LeaderGivesUpKeys => 3,
+        Mutant::ElectionInterrupted => 4,
+        Mutant::SlowDeviceIsBroken => 7,
+        Mutant::RotationSkipsSlowDisk => 8,
+        Mutant::UnusedKeysCounted => 9,
+        Mutant::SearchNotEnded => 10,
+        Mutant::NoBackoff | Mutant::AskerNotReset => 11,
+        Mutant::SearchConfirmsLeader | Mutant::BackoffNotEnded => 12,
+        Mutant::SlowLeaderStays => 13,
+        Mutant::NoTrial => 14,
+        Mutant::NoCommitDelay | Mutant::RetryStartsOver => 15,
+        _ => 1,
+    }
 }
 
 /// Returns the theme whose faults concern a mutant most.
@@ -267,6 +286,8 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::SlowDeviceIsBroken
         | Mutant::RotationSkipsSlowDisk
         | Mutant::NoTrial
+        | Mutant::RetryStartsOver
+        | Mutant::NoCommitDelay
         | Mutant::ElectionIgnoresDisks
         | Mutant::ElectionInterrupted => Theme::Slow,
         Mutant::RepeatNotNoted

@@ -171,6 +171,10 @@ mutants! {
     ElectionIgnoresDisks = "election ignores slow disks",
     /// Stand for election while another candidate is about to win.
     ElectionInterrupted = "election interrupted",
+    /// Send queued entries to a slow disk without waiting for those that are about to follow.
+    NoCommitDelay = "no commit delay",
+    /// Ignore the commit that an earlier attempt at the same request has started.
+    RetryStartsOver = "retry starts over",
     /// Forget that a second baker got the same message.
     RepeatNotNoted = "bakers: repeat not noted",
     /// Give a baker an attestation after another one got a later preattestation.

@@ -19,6 +19,7 @@ pub mod chain_head;
 mod context;
 mod forward;
 mod key_holder;
+mod recorder;
 mod sender;
 mod shared;
 mod signers;
@@ -52,6 +53,7 @@ use crate::request::reply::{Failed, Reply};
 use crate::sign::chain_head::ChainHead;
 use context::RequestContext;
 use forward::Forwarder;
+use recorder::Recorder;
 use sender::Sender;
 
 /// The part of a node that replies to signing requests.
@@ -62,6 +64,7 @@ pub struct SignPath {
     keyring: Arc<Keyring>,
     admission: Admission<PublicKeyHash>,
     forwarder: Forwarder,
+    recorder: Recorder,
     sign_timeout: Duration,
     /// Limits the requests for parts that wait for their entry.
     waiting_parts: Semaphore,
@@ -84,6 +87,7 @@ impl SignPath {
         keyring.set_node(replica.node_id());
         let path = Arc::new(Self {
             forwarder: Forwarder::new(cluster.clone(), times.leader_wait),
+            recorder: Recorder::new(replica.clone()),
             cluster,
             replica,
             keyring,
@@ -299,6 +303,9 @@ impl SignPath {
             Ok(shared) => shared,
             Err(reply) => return Ok(reply),
         };
+        if let Some(decision) = self.forwarder.while_leading(self.recorder.take_over(context)).await? {
+            return Ok(self.reply_with(decision, context));
+        }
         if shared.is_none() {
             self.check_can_sign(allowed.consensus(), context)?;
         }
@@ -314,7 +321,8 @@ impl SignPath {
             }
             GrantDecision::Refused(refusal) => return Ok(context.refuse(refusal)),
         };
-        context.entry = Some(grant.entry());
+        let granted = grant.entry();
+        context.entry = Some(granted);
         let signing = async {
             if let Some(shared) = shared {
                 return self.sign_shared(grant, shared, context).await;
@@ -326,10 +334,15 @@ impl SignPath {
             Ok(signed) => signed,
             Err(reply) => return Ok(reply),
         };
-        let release = self.forwarder.while_leading(self.replica.release(signed, context.deadline));
-        match self.metrics.time(Stage::Release, release).await? {
-            ReleaseDecision::Released(released) => Ok(context.release(&released, false, self.replica.auditor())),
-            ReleaseDecision::Refused(refusal) => Ok(context.refuse(refusal)),
+        let release = self.forwarder.while_leading(self.recorder.release(signed, granted.index, context));
+        let decision = self.metrics.time(Stage::Release, release).await?;
+        Ok(self.reply_with(decision, context))
+    }
+
+    fn reply_with(&self, decision: ReleaseDecision, context: &mut RequestContext<'_>) -> Reply {
+        match decision {
+            ReleaseDecision::Released(released) => context.release(&released, false, self.replica.auditor()),
+            ReleaseDecision::Refused(refusal) => context.refuse(refusal),
         }
     }
 

@@ -72,6 +72,10 @@ impl Case {
                 (devices, Script::Fixed(vec![Fault { effect: Effect::Ramp(ms(480)), ..congestion }]))
             }
             14 => (devices, Script::Fixed(vec![Fault { effect: Effect::Refuses, ..unplug(Leader) }])),
+            15 => (
+                Features { redundant_bakers: true, ..files },
+                Script::Fixed(vec![slow_disk(Standby, 1_100), kill_leader]),
+            ),
             _ => return None,
         };
         let device_latency = ms(if seed == SLOW_DEVICE_AND_LINK { 1_150 } else { 5 });

@@ -37,6 +37,10 @@ const LEFT_OUT_MAX: u64 = 16_384;
 /// After a failure, openraft pauses for longer than this before each message, until one has a response.
 const READING_MAX: Duration = Duration::from_millis(40);
 
+/// A peer that takes this long to store a message gets a commit delay. See [`Sender::needs_commit_delay`].
+const SLOW_APPEND: Duration = Duration::from_millis(200);
+const COMMIT_DELAY: Duration = Duration::from_millis(10);
+
 type Request = AppendEntriesRequest<Types>;
 
 struct Sender {
@@ -47,6 +51,8 @@ struct Sender {
     on_the_way: FuturesOrdered<BoxFuture<'static, (Appended, bool)>>,
     /// The last entry that was sent.
     last: Option<LogId>,
+    /// When the last message was sent.
+    sent_at: Instant,
     /// The number of entries in the last message.
     entries: usize,
     /// The index of the last commit that was announced.
@@ -61,6 +67,7 @@ pub(super) fn send(link: Link, requests: BoxStream<'static, Request>, ttl: Durat
         requests: requests.fuse(),
         on_the_way: FuturesOrdered::new(),
         last: None,
+        sent_at: Instant::now(),
         entries: 0,
         announced: 0,
     };
@@ -74,6 +81,9 @@ pub(super) fn send(link: Link, requests: BoxStream<'static, Request>, ttl: Durat
 impl Sender {
     async fn next_response(&mut self) -> Option<(Appended, bool)> {
         if self.on_the_way.is_empty() {
+            if self.needs_commit_delay() {
+                sleep(COMMIT_DELAY).await;
+            }
             let request = self.requests.next().await?;
             if let Some(conflict) = self.end_of_search(&request) {
                 return Some((Ok(Err(StreamAppendError::Conflict(conflict))), false));
@@ -94,6 +104,16 @@ impl Sender {
                 Some(request) = next, if has_room => self.start(request),
             }
         }
+    }
+
+    /// Returns whether to briefly hold back the entries that have queued up behind a slow fsync.
+    ///
+    /// The requests that this fsync committed are about to append their next entries. If those just missed the next
+    /// message, overlapping requests would alternate on the disk, and every commit would wait for two fsyncs.
+    fn needs_commit_delay(&self) -> bool {
+        let was_slow = self.sent_at.elapsed() >= SLOW_APPEND.saturating_add(self.link.rtt());
+        let has_backlog = || self.link.log.grows_beyond(self.last).now_or_never().is_some();
+        was_slow && has_backlog() && !mutant::active(Mutant::NoCommitDelay)
     }
 
     /// Returns a conflict that ends openraft's search for the end of the peer's log, if this message is a step of it.
@@ -158,7 +178,9 @@ impl Sender {
             // Openraft would take the response to the message before it for the response to this one.
             self.on_the_way = FuturesOrdered::new();
         }
-        (self.last, self.entries) = (last_of(&request), request.entries.len());
+        self.last = last_of(&request);
+        self.sent_at = Instant::now();
+        self.entries = request.entries.len();
         self.announced = request.leader_commit.map_or(self.announced, |id| id.index);
         let sent = self.link.clone().send_entries(request, self.ttl, is_early);
         self.on_the_way.push_back(sent.boxed());

@@ -1,0 +1,91 @@
+//! Commits recorded signatures, and lets a retry take over a commit that outlasts its request.
+//!
+//! On slow disks, a request can time out just before its signature is committed. Starting over would queue another
+//! commit behind that one, and the extra work would make the following requests late too.
+//!
+//! **Invariant:** only an identical request can take over a commit, and only while the commit is in progress. The
+//! result is therefore what the baker would have received by waiting longer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use parking_lot::Mutex;
+use raft_store::replica::{CommitError, ReleaseDecision, Replica, Signed};
+use raft_store::runtime;
+use rules::mutant::{self, Mutant};
+use tokio::sync::oneshot;
+use tokio::time::timeout_at;
+
+use super::context::RequestContext;
+use crate::request::SignerRequest;
+
+/// A request stops waiting this long before its deadline, so that its retry can't arrive before the handover.
+const HANDOVER_MARGIN: Duration = Duration::from_millis(10);
+
+/// How long a commit continues after its request's deadline.
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct Recorder {
+    replica: Replica,
+    /// By the log index of the grant.
+    overdue: Arc<Mutex<BTreeMap<u64, OverdueCommit>>>,
+}
+
+#[derive(Debug)]
+struct OverdueCommit {
+    request: SignerRequest,
+    decision: oneshot::Receiver<ReleaseDecision>,
+}
+
+impl Recorder {
+    pub(super) fn new(replica: Replica) -> Self {
+        Self { replica, overdue: Arc::default() }
+    }
+
+    /// Releases the signature for the grant at log index `granted`, after committing it if its key requires that.
+    pub(super) async fn release(
+        &self,
+        signed: Signed,
+        granted: u64,
+        context: &RequestContext<'_>,
+    ) -> Result<ReleaseDecision, CommitError> {
+        let replica = self.replica.clone();
+        let commit_deadline = context.deadline.checked_add(GRACE_PERIOD).unwrap_or(context.deadline);
+        let mut commit = async move { replica.release(signed, commit_deadline).await }.boxed();
+
+        let handover = context.deadline.checked_sub(HANDOVER_MARGIN).unwrap_or(context.deadline);
+        if let Ok(result) = timeout_at(handover, &mut commit).await {
+            return result;
+        }
+
+        let (retry, decision) = oneshot::channel();
+        self.overdue.lock().insert(granted, OverdueCommit { request: context.request.clone(), decision });
+        let overdue = Arc::clone(&self.overdue);
+        runtime::spawn(async move {
+            let result = commit.await;
+            overdue.lock().remove(&granted);
+            if let Ok(decision) = result {
+                retry.send(decision).ok();
+            }
+        });
+        Err(CommitError::TimedOut)
+    }
+
+    /// Waits for the commit of an earlier attempt at this request. Returns `None` if there is none, or if it fails.
+    pub(super) async fn take_over(&self, context: &RequestContext<'_>) -> Result<Option<ReleaseDecision>, CommitError> {
+        let Some(commit) = self.remove(context.request).filter(|_| !mutant::active(Mutant::RetryStartsOver)) else {
+            return Ok(None);
+        };
+        let decision = timeout_at(context.deadline, commit.decision).await;
+        decision.map(Result::ok).map_err(|_elapsed| CommitError::TimedOut)
+    }
+
+    fn remove(&self, request: &SignerRequest) -> Option<OverdueCommit> {
+        let mut overdue = self.overdue.lock();
+        let granted = overdue.iter().find_map(|(granted, commit)| (commit.request == *request).then_some(*granted))?;
+        overdue.remove(&granted)
+    }
+}
