@@ -28,7 +28,7 @@ pub enum Keystore {
 pub struct Features {
     /// Where the keys are.
     pub keystore: Keystore,
-    /// The signature mode of the keys that [`Self::key`] returns.
+    /// The signature mode of the simulated keys.
     pub signatures: SignatureMode,
     /// How often leadership rotates.
     pub turn_ms: Option<u64>,
