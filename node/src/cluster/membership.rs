@@ -56,8 +56,8 @@ pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
 /// What a leader remembers from one step to the next.
 #[derive(Debug, Default)]
 struct Leader {
-    /// The last entry that was committed one heartbeat ago.
-    committed: Option<LogId>,
+    /// The last entry that was committed one heartbeat ago, and when that was.
+    committed: Option<(LogId, Instant)>,
     /// Since when leaving nodes have not voted.
     left: BTreeMap<u64, Instant>,
     /// Why the change waits. It is logged once.
@@ -67,7 +67,9 @@ struct Leader {
 impl Leader {
     /// Returns the next change, if one is possible now.
     fn next(&mut self, context: &Context, raft_node: &RaftNode, metrics: &RaftMetrics<Types>) -> Option<Change> {
-        let committed = std::mem::replace(&mut self.committed, metrics.local_committed);
+        let previous = std::mem::replace(&mut self.committed, metrics.local_committed.map(|id| (id, Instant::now())));
+        // After this process was paused, the previous heartbeat is too old to show that a new node has caught up.
+        let committed = previous.filter(|(_, at)| at.elapsed() < context.times.election_max).map(|(id, _)| id);
         if metrics.membership_config != metrics.committed_membership_config {
             return None;
         }

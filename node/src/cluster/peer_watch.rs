@@ -25,6 +25,7 @@ const OPEN_MAX: Duration = Duration::from_secs(60);
 /// How often the port is checked after the connection broke. The kernel may close it a moment later.
 const PORT_CHECKS: usize = 25;
 const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Watches the boot of each member that has answered a hello. Runs until it is aborted.
 pub(super) async fn run(context: Arc<Context>) {
@@ -66,17 +67,24 @@ async fn has_ended(context: &Context, peer: u64) -> bool {
     let Some(member) = context.view.borrow().members.get(&peer).cloned() else {
         return false;
     };
-    let (clients, since) = (&context.clients, Instant::now());
+    let clients = &context.clients;
+    let since = Instant::now();
     let watched = clients.call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX).await;
     if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
         return false;
     }
-    for _ in 0..PORT_CHECKS {
-        let refused = clients.is_refused(peer, &member);
-        match timeout(context.times.response_timeout(), refused).await {
-            Ok(false) => sleep(PORT_CHECK_INTERVAL).await,
-            refused => return refused.is_ok(),
+
+    // The kernel can drop a connection attempt that arrives while it is closing the port, and TCP would wait a second
+    // before sending it again.
+    let check_timeout = context.view.borrow().plus_round_trips(PORT_CHECK_TIMEOUT, 2);
+    let is_port_closed = async {
+        for _ in 0..PORT_CHECKS {
+            if timeout(check_timeout, clients.is_refused(peer, &member)).await == Ok(true) {
+                return true;
+            }
+            sleep(PORT_CHECK_INTERVAL).await;
         }
-    }
-    false
+        false
+    };
+    timeout(context.times.response_timeout(), is_port_closed).await == Ok(true)
 }

@@ -334,7 +334,7 @@ impl SignPath {
             Ok(signed) => signed,
             Err(reply) => return Ok(reply),
         };
-        let release = self.forwarder.while_leading(self.recorder.release(signed, granted.index, context));
+        let release = self.forwarder.while_leading(self.recorder.release(signed, granted, context));
         let decision = self.metrics.time(Stage::Release, release).await?;
         Ok(self.reply_with(decision, context))
     }

@@ -14,6 +14,7 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raft_store::replica::{CommitError, ReleaseDecision, Replica, Signed};
 use raft_store::runtime;
+use raft_store::types::EntryId;
 use rules::mutant::{self, Mutant};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
@@ -37,6 +38,7 @@ pub(super) struct Recorder {
 #[derive(Debug)]
 struct OverdueCommit {
     request: SignerRequest,
+    granted: EntryId,
     decision: oneshot::Receiver<ReleaseDecision>,
 }
 
@@ -45,11 +47,11 @@ impl Recorder {
         Self { replica, overdue: Arc::default() }
     }
 
-    /// Releases the signature for the grant at log index `granted`, after committing it if its key requires that.
+    /// Releases the signature for the grant in entry `granted`, after committing it if its key requires that.
     pub(super) async fn release(
         &self,
         signed: Signed,
-        granted: u64,
+        granted: EntryId,
         context: &RequestContext<'_>,
     ) -> Result<ReleaseDecision, CommitError> {
         let replica = self.replica.clone();
@@ -62,11 +64,13 @@ impl Recorder {
         }
 
         let (retry, decision) = oneshot::channel();
-        self.overdue.lock().insert(granted, OverdueCommit { request: context.request.clone(), decision });
+        self.overdue
+            .lock()
+            .insert(granted.index, OverdueCommit { request: context.request.clone(), granted, decision });
         let overdue = Arc::clone(&self.overdue);
         runtime::spawn(async move {
             let result = commit.await;
-            overdue.lock().remove(&granted);
+            overdue.lock().remove(&granted.index);
             if let Ok(decision) = result {
                 retry.send(decision).ok();
             }
@@ -75,10 +79,14 @@ impl Recorder {
     }
 
     /// Waits for the commit of an earlier attempt at this request. Returns `None` if there is none, or if it fails.
-    pub(super) async fn take_over(&self, context: &RequestContext<'_>) -> Result<Option<ReleaseDecision>, CommitError> {
+    pub(super) async fn take_over(
+        &self,
+        context: &mut RequestContext<'_>,
+    ) -> Result<Option<ReleaseDecision>, CommitError> {
         let Some(commit) = self.remove(context.request).filter(|_| !mutant::active(Mutant::RetryStartsOver)) else {
             return Ok(None);
         };
+        context.entry = Some(commit.granted);
         let decision = timeout_at(context.deadline, commit.decision).await;
         decision.map(Result::ok).map_err(|_elapsed| CommitError::TimedOut)
     }

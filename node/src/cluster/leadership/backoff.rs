@@ -13,6 +13,9 @@ use crate::config::Times;
 
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
+/// A transfer can take a few levels to turn out useless.
+const MEMORY_MIN: Duration = Duration::from_secs(60);
+
 /// The transfers that this node has made.
 #[derive(Debug, Default)]
 pub(super) struct Backoff(BTreeMap<Decision, Attempt>);
@@ -26,7 +29,7 @@ struct Attempt {
 impl Backoff {
     pub(super) fn record(&mut self, decision: Decision, now: Instant, times: &Times) {
         // A transfer that lasted much longer than its wait did help.
-        self.0.retain(|_, attempt| now.duration_since(attempt.at) < attempt.wait.saturating_mul(4));
+        self.0.retain(|_, attempt| now.duration_since(attempt.at) < attempt.wait.saturating_mul(4).max(MEMORY_MIN));
 
         let wait = match self.0.get(&decision) {
             Some(previous) => previous.wait.saturating_mul(2),

@@ -27,7 +27,7 @@ struct KeyUse {
     first: Instant,
     last: Instant,
     /// Octez requests a companion key only when it has DAL content, so the key stays in use with its consensus key.
-    companions: BTreeSet<PublicKeyHash>,
+    companions: BTreeMap<PublicKeyHash, Self>,
 }
 
 impl Demand {
@@ -39,22 +39,16 @@ impl Demand {
         if role == KeyRole::Companion {
             // A request doesn't name its delegate, so attach the companion to every key that it could belong to.
             for consensus in self.keys.values_mut() {
-                consensus.companions.insert(key);
+                record_use(&mut consensus.companions, key, now);
             }
             return;
         }
 
-        let usage = self.keys.entry(key).or_insert(KeyUse { first: now, last: now, companions: BTreeSet::new() });
-        usage.last = now;
-
-        // At a key rotation, requests for the old key stop when those for the new key begin. Waiting for the old key
-        // to expire would cost several levels.
-        let first = usage.first;
-        self.keys.retain(|_, other| other.last >= first || now.duration_since(other.last) < SAME_LEVEL);
+        record_use(&mut self.keys, key, now);
     }
 
     pub(super) fn keys(&self) -> BTreeSet<PublicKeyHash> {
-        let companions = self.keys.values().flat_map(|usage| &usage.companions).copied();
+        let companions = self.keys.values().flat_map(|usage| usage.companions.keys()).copied();
         self.keys.keys().copied().chain(companions).collect()
     }
 
@@ -65,4 +59,14 @@ impl Demand {
     pub(super) fn last_request(&self) -> Option<Instant> {
         self.entry_nodes.values().max().copied()
     }
+}
+
+fn record_use(keys: &mut BTreeMap<PublicKeyHash, KeyUse>, key: PublicKeyHash, now: Instant) {
+    let usage = keys.entry(key).or_insert(KeyUse { first: now, last: now, companions: BTreeMap::new() });
+    usage.last = now;
+
+    // At a key rotation, requests for the old key stop when those for the new key begin. Waiting for the old key
+    // to expire would cost several levels.
+    let first = usage.first;
+    keys.retain(|_, other| other.last >= first || now.duration_since(other.last) < SAME_LEVEL);
 }

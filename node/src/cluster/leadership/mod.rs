@@ -202,7 +202,7 @@ impl Leadership {
         Some(decision)
     }
 
-    /// Steps down for the best successor, and waits until another node leads.
+    /// Steps down for the best successor, and waits until another node leads. Slow disks extend the deadline.
     pub(super) async fn transfer(&self, deadline: Instant) -> Result<u64, TransferError> {
         let mut view = self.context.view.subscribe();
         let (raft_node, to) = loop {
@@ -225,6 +225,8 @@ impl Leadership {
         tracing::info!(to, "transferring leadership because of a shutdown or an operator's request");
         self.start_transfer(raft_node, to).await;
         let moved = |view: &View| view.leader.is_some() && !view.is_leader;
+        let allowance = view.borrow().election_allowance(to, &self.context.times);
+        let deadline = deadline.checked_add(allowance).unwrap_or(deadline);
         let moved = timeout_at(deadline, view.wait_for(moved)).await;
         let leader = moved.ok().and_then(Result::ok).and_then(|view| view.leader);
         leader.ok_or(TransferError::OutOfTime(to))
@@ -253,7 +255,7 @@ impl Leadership {
         let times = &self.context.times;
         let limit = view.plus_round_trips(times.election_max, 3).saturating_add(view.election_allowance(to, times));
         if started.elapsed() < limit {
-            // It ignores a request that comes before the last log entry.
+            // The successor ignores the request until it has our last log entry, so keep repeating it.
             raft_node.raft.trigger().transfer_leader(to).await.ok();
             return true;
         }

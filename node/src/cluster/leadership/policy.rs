@@ -94,7 +94,9 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
     for to in situation.ranked_successors() {
         decisions.extend(situation.reason_to_prefer(to).map(|reason| Decision { to, reason }));
     }
-    decisions.retain(|decision| !situation.backed_off.contains(decision) || mutant::active(Mutant::NoBackoff));
+    if !situation.is_leader_hung() && !mutant::active(Mutant::NoBackoff) {
+        decisions.retain(|decision| !situation.backed_off.contains(decision));
+    }
 
     // Scheduled transfers go around in order of node ID, so that every device gets its turn. Other ties keep the ranking.
     decisions.into_iter().min_by_key(|&Decision { to, reason }| {
@@ -144,8 +146,7 @@ impl Situation {
             }
         }
 
-        // A leader with a stalled disk still commits through its followers, but it signs only what it has applied.
-        let is_delivering = self.apply_delay <= self.times.stuck() && !mutant::active(Mutant::LeaderGivesUpKeys);
+        let is_delivering = !self.is_leader_hung() && !mutant::active(Mutant::LeaderGivesUpKeys);
         let delay = self.latencies.disk(self.leader).max(self.apply_delay);
         let is_stalled = delay > self.times.stall() && !mutant::active(Mutant::StuckLeaderStays);
         // Disks on shared storage slow down together, and a follower's report lags behind, so demand a wide margin.
@@ -188,7 +189,9 @@ impl Situation {
 
         if !is_proven {
             let has_failed_key = !successor.trial_keys.is_disjoint(&self.requested_keys);
-            let is_due = self.has_led_for(TRIAL_AFTER) && (has_failed_key || self.is_rotation_due());
+            let could_be_much_faster = self.is_much_longer(self.signing_latency(self.leader), with_same_keystore);
+            let is_wanted = has_failed_key || could_be_much_faster || self.is_rotation_due();
+            let is_due = is_wanted && self.has_led_for(TRIAL_AFTER);
             let has_keys = successor.keys_as_leader().is_superset(&own_keys);
             return (is_due && has_keys && !mutant::active(Mutant::NoTrial)).then_some(Reason::Trial);
         }
@@ -205,6 +208,11 @@ impl Situation {
         let latency = self.signing_latency(self.leader);
         let saving = latency.saturating_sub(self.signing_latency(id));
         (saving > SAVING_MIN && saving.saturating_mul(5) > latency).then_some(Reason::Faster)
+    }
+
+    /// A leader with a stalled disk still commits through its followers, but it signs only what it has applied.
+    fn is_leader_hung(&self) -> bool {
+        self.apply_delay > self.times.stuck()
     }
 
     /// Drops the keys that the leader doesn't know as enabled, because nodes learn of changes at different times.
@@ -225,7 +233,7 @@ impl Situation {
     /// Returns the time for forwarding a request to `node`, and for committing its watermark and its signature.
     fn cluster_latency(&self, node: u64) -> Duration {
         let forwarding = self.entry_nodes.iter().map(|entry| self.latencies.rtt(*entry, node)).max();
-        // Before the first request, assume that leadership came here for a reason.
+        // Before the first request, assume that requests enter at the leader.
         let forwarding = forwarding.unwrap_or_else(|| self.latencies.rtt(self.leader, node));
         self.latencies.commit(node).saturating_mul(2).saturating_add(forwarding)
     }

@@ -15,6 +15,7 @@ use crate::hello::Latency;
 const ACTIVE: u8 = 1;
 const UNUSED: u8 = 2;
 const COMPANION: u8 = 3;
+const NEW_COMPANION: u8 = 4;
 const HOUR: u64 = 3600;
 
 fn key(number: u8) -> PublicKeyHash {
@@ -280,7 +281,7 @@ fn keys_in_use(requests: &[(u64, u8)]) -> BTreeSet<PublicKeyHash> {
     let start = Instant::now();
     let mut demand = Demand::default();
     for &(second, number) in requests {
-        let role = if number == COMPANION { KeyRole::Companion } else { KeyRole::Consensus };
+        let role = if [COMPANION, NEW_COMPANION].contains(&number) { KeyRole::Companion } else { KeyRole::Consensus };
         demand.record(key(number), role, 1, start.checked_add(Duration::from_secs(second)).unwrap());
     }
     demand.keys()
@@ -298,6 +299,40 @@ fn a_companion_key_is_in_use_as_long_as_its_consensus_key() {
     assert_eq!(keys_in_use(&[(0, 1), (3, COMPANION), (12, 1), (24, 1)]), keys(&[1, COMPANION]));
     assert_eq!(keys_in_use(&[(0, 1), (0, COMPANION), (6, 2)]), keys(&[2]));
     assert_eq!(keys_in_use(&[(0, COMPANION)]), keys(&[]));
+}
+
+#[test]
+fn a_new_companion_key_replaces_the_old_one_unless_both_are_requested() {
+    let rotation = [(0, 1), (0, COMPANION), (6, 1), (6, NEW_COMPANION)];
+    assert_eq!(keys_in_use(&rotation), keys(&[1, NEW_COMPANION]));
+
+    let both = [(0, 1), (0, COMPANION), (0, NEW_COMPANION), (6, 1), (6, NEW_COMPANION)];
+    assert_eq!(keys_in_use(&both), keys(&[1, COMPANION, NEW_COMPANION]));
+}
+
+#[test]
+fn an_old_slow_signature_does_not_keep_a_congested_leader_in_place() {
+    let congested = devices().uplink(1, 1_000).via(&[2]).keystore(1, 100).keystore(2, 5_000);
+    check(&[("recent", congested.clone(), STAY), ("outdated", congested.after(60), to(2, Trial))]);
+}
+
+#[test]
+fn a_transfer_that_repeats_every_other_level_backs_off() {
+    let start = Instant::now();
+    let at = |second| start.checked_add(Duration::from_secs(second)).unwrap();
+    let decision = Decision { to: 2, reason: Slow };
+    let mut backoff = Backoff::default();
+    for second in [0, 12, 24, 36] {
+        backoff.record(decision, at(second), &Times::default());
+    }
+    assert_eq!(backoff.blocked(at(48)), [decision].into());
+}
+
+#[test]
+fn backoff_does_not_keep_a_hung_leader_in_place() {
+    let stalled = healthy().fsync(1, 1_500).backing_off(2, Stalled).draining(3);
+    let hung = Situation { apply_delay: Duration::from_secs(3), ..stalled.clone() };
+    check(&[("delivering", stalled, STAY), ("hung", hung, to(2, Stalled))]);
 }
 
 #[test]
