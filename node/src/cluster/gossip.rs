@@ -8,33 +8,33 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raft_store::codec::{self, CodecError};
 use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::hello::Hello;
 use raft_store::identity::ClusterState;
 use raft_store::runtime::within;
 use rules::command::FORMAT;
 use rules::member::Member;
-use rules::mutant::{self, Mutant};
 use rules::names::Version;
 use status::Stuck;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::hello_channel::HelloChannel;
 use super::member::RaftNode;
 use super::peer_server::HelloReply;
 use super::{Context, Rivals};
 use crate::config::plus_round_trips;
 use crate::exit::{Exit, ExitError};
-use crate::hello::{Extensions, Latency, pad};
-use crate::peers::peer_table::{NumberedHello, ReceivedHello};
-use crate::peers::transport::{PACKET_MAX, Peer, RequestKind};
+use crate::hello::{Extensions, Latency};
+use crate::peers::peer_table::{LeaderPosition, NumberedHello, ReceivedHello};
+use crate::peers::transport::{CallError, Peer, RequestKind};
 use crate::peers::trust::PeerTrust;
 
 /// Creates this node's hellos and handles those of its peers.
 pub(super) struct Gossip {
     context: Arc<Context>,
     rivals: Arc<Rivals>,
+    channel: HelloChannel,
     /// The number of the last hello.
     sequence: Mutex<u64>,
     /// The extensions that other modules have published.
@@ -88,18 +88,10 @@ pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
     }
 }
 
-/// Encodes a hello so that it fills a packet. A link that passes it passes every message.
-fn padded(mut numbered: NumberedHello) -> Result<Vec<u8>, CodecError> {
-    let missing = usize::from(PACKET_MAX).saturating_sub(codec::encode(&numbered)?.len());
-    if !mutant::active(Mutant::HelloNotPadded) {
-        pad(&mut numbered.hello, missing);
-    }
-    codec::encode(&numbered)
-}
-
 impl Gossip {
     pub(super) fn new(context: Arc<Context>, rivals: Arc<Rivals>) -> Self {
-        Self { context, rivals, sequence: Mutex::default(), published: Mutex::default() }
+        let channel = HelloChannel::new(Arc::clone(&context));
+        Self { context, rivals, channel, sequence: Mutex::default(), published: Mutex::default() }
     }
 
     pub(super) fn publish(&self, update: impl FnOnce(&mut Extensions)) {
@@ -156,8 +148,30 @@ impl Gossip {
         NumberedHello { sequence: *sequence, hello }
     }
 
+    /// Handles a peer's hello, and returns the body of the response.
+    pub(super) async fn serve(
+        &self,
+        raft_node: &RaftNode,
+        peer: Peer,
+        kind: RequestKind,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, CallError> {
+        self.channel.serve(peer.id, kind, body, |hello| self.reply_to(raft_node, peer, hello.decode())).await
+    }
+
+    async fn reply_to(&self, raft_node: &RaftNode, peer: Peer, received: ReceivedHello) -> HelloReply {
+        let trust = self.receive_hello(raft_node, peer, &received);
+
+        // The peer rejects Raft's messages until it knows that it is trusted, so it may have missed this leader's first.
+        let is_news = |leader: LeaderPosition| received.hello.vote != Some(leader.vote);
+        if trust == PeerTrust::Trusted && raft_node.leadership().is_some_and(is_news) {
+            raft_node.welcome(peer.id).await;
+        }
+        HelloReply { trust, hello: self.next_hello(raft_node) }
+    }
+
     /// Decides whether to trust the sender of a hello.
-    pub(super) fn receive_hello(&self, raft_node: &RaftNode, peer: Peer, hello: &ReceivedHello) -> PeerTrust {
+    fn receive_hello(&self, raft_node: &RaftNode, peer: Peer, hello: &ReceivedHello) -> PeerTrust {
         if raft_node.is_removed(peer.id) {
             return PeerTrust::Removed;
         }
@@ -219,20 +233,15 @@ impl Gossip {
 
     /// Exchanges hellos with a peer, and returns whether the peer trusts this node.
     async fn send_hello(&self, raft_node: &RaftNode, id: u64, member: &Member) -> Result<PeerTrust, String> {
-        let hello = padded(self.next_hello(raft_node)).map_err(|error| error.to_string())?;
+        let hello = self.next_hello(raft_node);
         let (before, timeout) = self.context.peers.read(id, |peer| {
             // After a failure, the peer may be farther away than this node knows.
             let least = peer.call_error.as_ref().map(|_| self.context.times.response_timeout());
             let timeout = plus_round_trips(self.context.times.peer_timeout(), 4, peer.rtt());
             (peer.last_hello(), timeout.max(least.unwrap_or_default()))
         });
-        let response = self
-            .context
-            .clients
-            .call(id, member, RequestKind::Hello, hello, timeout)
-            .await
-            .map_err(|error| error.to_string())?;
-        let HelloReply { trust, hello } = codec::decode(&response.body).map_err(|error| error.to_string())?;
+        let HelloReply { trust, hello } =
+            self.channel.call(id, member, hello, timeout).await.map_err(|error| error.to_string())?;
         let boot = hello.hello.boot;
         if before.is_some_and(|before| before.0 == boot && before.1 >= hello.sequence) {
             let sign = "its answer is older than a hello that came before the question";

@@ -4,6 +4,7 @@ pub mod bootstrap;
 pub mod capabilities;
 mod context;
 mod gossip;
+mod hello_channel;
 mod join;
 mod latency;
 mod leader_watch;
@@ -266,9 +267,10 @@ impl Cluster {
     }
 }
 
-/// Returns the next 16 records, round-robin, so that hellos stay small and peers eventually receive every record.
+/// Returns the next 32 records, round-robin, so that hellos stay small and peers eventually receive every record.
+/// Records that fit in one batch keep their place, so a compressed hello carries only those that have changed.
 pub(crate) fn rotating_batch<I: ExactSizeIterator + Clone>(records: I, round: usize) -> impl Iterator<Item = I::Item> {
-    let count = records.len().min(16);
+    let count = records.len().min(32);
     let first = round.wrapping_mul(count).checked_rem(records.len());
     records.cycle().skip(first.unwrap_or(0)).take(count)
 }

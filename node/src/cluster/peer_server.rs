@@ -19,7 +19,7 @@ use super::join;
 use super::member::RaftNode;
 use super::requests::ForwardedRequest;
 use crate::peers::link::split_snapshot;
-use crate::peers::peer_table::{LeaderPosition, NumberedHello};
+use crate::peers::peer_table::NumberedHello;
 use crate::peers::transport::{CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind};
 use crate::peers::trust::PeerTrust;
 
@@ -75,7 +75,7 @@ impl Inner {
         if self.rivals.is_stopping() {
             return Err(not_handled("this node has an order to stop"));
         }
-        if matches!(kind, RequestKind::Hello | RequestKind::Join) {
+        if matches!(kind, RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Join) {
             return Ok(raft_node);
         }
         if raft_node.is_removed(peer.id) {
@@ -98,17 +98,8 @@ impl Inner {
         let PeerMessage { boot, body } = request.message;
         let raft_node = self.check_sender(peer, request.kind, boot)?;
         match request.kind {
-            RequestKind::Hello => {
-                let numbered: NumberedHello = codec::decode(&body).map_err(not_handled)?;
-                let received = numbered.decode();
-                let trust = self.gossip.receive_hello(raft_node, peer, &received);
-                // It rejects messages until it knows that it is trusted, so it may have missed the first one.
-                let is_news = |leader: LeaderPosition| received.hello.vote != Some(leader.vote);
-                if trust == PeerTrust::Trusted && raft_node.leadership().is_some_and(is_news) {
-                    raft_node.welcome(peer.id).await;
-                }
-                let hello = self.gossip.next_hello(raft_node);
-                codec::encode(&HelloReply { trust, hello }).map_err(not_handled)
+            RequestKind::Hello | RequestKind::HelloDelta => {
+                self.gossip.serve(raft_node, peer, request.kind, body).await
             }
             // Tells a node that an operator has added to which cluster it belongs.
             RequestKind::Join => codec::encode(&join::binding_for(raft_node, peer)?).map_err(not_handled),

@@ -7,7 +7,9 @@
 //! **Invariant:** a released tag keeps its number and encoding. JSON payloads can gain optional fields, but binary
 //! payloads can't change at all.
 
+pub(crate) mod baseline;
 pub(crate) mod card;
+mod delta;
 mod payloads;
 pub(crate) mod tally;
 #[cfg(test)]
@@ -46,6 +48,7 @@ pub(crate) enum Tag {
     VotesOnly = 9,
     Latency = 10,
     TrialKeys = 11,
+    AcceptsDeltas = 13,
 }
 
 impl From<Tag> for u8 {
@@ -149,6 +152,15 @@ impl Extensions {
 /// Adds `length` bytes that the receiver ignores.
 pub(crate) fn pad(hello: &mut Hello, length: usize) {
     hello.more.insert(Tag::Padding.into(), vec![0; length]);
+}
+
+/// Tells the receiver that it can send compressed hellos to this node. Versions up to 0.7.0 don't accept them.
+pub(crate) fn offer_deltas(hello: &mut Hello) {
+    hello.more.insert(Tag::AcceptsDeltas.into(), Vec::new());
+}
+
+pub(crate) fn accepts_deltas(hello: &Hello) -> bool {
+    hello.more.contains_key(&Tag::AcceptsDeltas.into())
 }
 
 fn decode_announcements(bytes: &[u8]) -> Result<Vec<Arc<VerifiedAnnouncement>>, codec::CodecError> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rules::member::{Fingerprint, Member};
 use tezos::{Curve, Digest, Level, Signature};
 
+use super::baseline::{Baseline, ExpandError};
 use super::card::{Card, Claim, LastSigned};
 use super::*;
 use crate::keys::device::Answer;
@@ -114,6 +115,34 @@ fn every_extension_keeps_its_wire_format() {
     let (decoded, errors) = Extensions::decode(&golden_bytes());
     assert_eq!(errors, DecodeErrors::new());
     assert_eq!(decoded.encode(), golden_bytes());
+}
+
+#[test]
+fn compressed_hellos_keep_their_wire_format() {
+    let mut hello = hello(2, None, None);
+    offer_deltas(&mut hello);
+    assert_eq!(hello.more, [(13, Vec::new())].into());
+
+    let baseline = Baseline::new("1st request".into(), "1st response".into());
+    let request = baseline.compress_request(b"2nd request", 48).unwrap();
+    assert_eq!(
+        hex::encode(&request),
+        "0118aecc04201ec311c09a9f54ef343fa562dfc9b224dc1b5a0d064d7909838ae987803f72210103326e640308020000"
+    );
+    assert_eq!(baseline.expand_request(&request).unwrap(), b"2nd request");
+
+    let reply = baseline.compress_reply(b"2nd response").unwrap();
+    assert_eq!(hex::encode(&reply), "0119b52bc70103326e640309");
+    assert_eq!(baseline.expand_reply(&reply).unwrap(), b"2nd response");
+}
+
+#[test]
+fn a_compressed_request_needs_the_same_baseline_in_both_directions() {
+    let compressed = Baseline::new("request".into(), "reply".into()).compress_request(b"next", 0).unwrap();
+    for (request, reply) in [("other", "reply"), ("request", "other")] {
+        let expanded = Baseline::new(request.into(), reply.into()).expand_request(&compressed);
+        assert!(matches!(expanded, Err(ExpandError::UnknownBaseline)), "{expanded:?}");
+    }
 }
 
 #[test]

@@ -154,6 +154,7 @@ impl PeerService for ForStranger {
         match kind {
             RequestKind::Stop | RequestKind::Card => Ok(()),
             RequestKind::Hello
+            | RequestKind::HelloDelta
             | RequestKind::Raft
             | RequestKind::Snapshot
             | RequestKind::Forward

@@ -25,7 +25,7 @@ pub(super) struct Head {
 }
 
 /// Requests by code.
-const KINDS: [RequestKind; 8] = [
+const KINDS: [RequestKind; 9] = [
     RequestKind::Hello,
     RequestKind::Raft,
     RequestKind::Snapshot,
@@ -34,6 +34,7 @@ const KINDS: [RequestKind; 8] = [
     RequestKind::Watch,
     RequestKind::Stop,
     RequestKind::Card,
+    RequestKind::HelloDelta,
 ];
 
 /// The maximum size of what a stranger may send.
@@ -49,7 +50,7 @@ impl RequestKind {
     const fn body_max(self) -> usize {
         match self {
             Self::Snapshot => SNAPSHOT_MAX.saturating_add(MAX_FRAME),
-            Self::Hello | Self::Raft | Self::Forward => MAX_FRAME,
+            Self::Hello | Self::HelloDelta | Self::Raft | Self::Forward => MAX_FRAME,
             Self::Stop | Self::Card => STRANGER_MAX,
             Self::Join | Self::Watch => 0,
         }

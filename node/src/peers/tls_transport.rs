@@ -151,7 +151,7 @@ impl PeerClient {
         let own = Lane::default();
         let lane = match request.kind {
             RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => &own,
-            RequestKind::Hello | RequestKind::Raft | RequestKind::Join => &self.messages,
+            RequestKind::Hello | RequestKind::HelloDelta | RequestKind::Raft | RequestKind::Join => &self.messages,
             RequestKind::Forward => &self.forwarded,
         };
         let connection = timeout_at(deadline, self.connection(lane)).await;
@@ -162,7 +162,7 @@ impl PeerClient {
             })
             .flatten()
             .map_err(CallError::NotHandled)?;
-        let is_hello = request.kind == RequestKind::Hello;
+        let is_hello = matches!(request.kind, RequestKind::Hello | RequestKind::HelloDelta);
         let response = connection.call(request, deadline).await;
         if is_hello && response.is_ok() {
             // Now, so that the first request to a new leader does not wait two round trips for it.

@@ -16,7 +16,7 @@ use rules::member::{Fingerprint, Member};
 use super::pins::PinSet;
 
 /// The most bytes in one packet between nodes. Tunnels lose large packets, often without a word, but none loses
-/// these. Each hello is at least as long, so a link that loses them all the same passes no hello.
+/// these. Some hellos are padded to this length, to detect a link that does.
 pub const PACKET_MAX: u16 = 1024;
 
 /// The peer port of one node, and its connections to other nodes.
@@ -84,6 +84,8 @@ pub struct Peer {
 pub enum RequestKind {
     /// The hello of the sender.
     Hello,
+    /// A hello that is compressed against the previous exchange, as is its reply.
+    HelloDelta,
     /// A message of Raft.
     Raft,
     /// A snapshot of the replicated state.

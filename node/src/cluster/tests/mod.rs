@@ -4,6 +4,7 @@ mod confirmed;
 mod copies;
 mod crashes;
 mod forms;
+mod hellos;
 mod hostile;
 mod leaders;
 mod restarts;

@@ -61,7 +61,7 @@ pub(crate) struct Port {
     key: Fingerprint,
     process: Process,
     pins: PinSet,
-    service: Arc<dyn PeerService>,
+    pub(super) service: Arc<dyn PeerService>,
 }
 
 /// The connection of one node to the network.

@@ -1,0 +1,150 @@
+//! Carries hellos between nodes, compressed whenever both ends share a [`Baseline`].
+//!
+//! A link that drops large packets would pass compressed hellos but not Raft's entries. Some hellos are therefore
+//! padded to fill a packet, as probes. After any failure, every hello is a probe until one succeeds, so such a link
+//! doesn't appear to recover in between.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft_store::codec::{self, CodecError};
+use rules::member::Member;
+use rules::mutant::{self, Mutant};
+use tokio::time::Instant;
+
+use super::Context;
+use super::peer_server::{HelloReply, not_handled};
+use crate::config::plus_round_trips;
+use crate::hello::baseline::{Baseline, ExpandError};
+use crate::hello::{accepts_deltas, offer_deltas, pad};
+use crate::peers::peer_table::{NumberedHello, PeerState};
+use crate::peers::transport::{CallError, PACKET_MAX, RequestKind};
+use crate::peers::trust::PeerTrust;
+
+/// A hello is a probe if the last probe is this old. The wait for that hello and its timeout add 1.5 s by default,
+/// which leaves a margin within the five seconds in which the status must show a failed link.
+const PROBE_AFTER: Duration = Duration::from_millis(1_750);
+
+pub(super) struct HelloChannel {
+    context: Arc<Context>,
+    /// The peers whose last exchange with this node as the caller succeeded.
+    outgoing: Mutex<BTreeMap<u64, Outgoing>>,
+    /// The last exchange that this node has answered, by peer.
+    incoming: Mutex<BTreeMap<u64, Arc<Baseline>>>,
+}
+
+struct Outgoing {
+    baseline: Baseline,
+    probed_at: Instant,
+}
+
+impl HelloChannel {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self { context, outgoing: Mutex::default(), incoming: Mutex::default() }
+    }
+
+    /// Sends a hello to a peer and returns its reply.
+    pub(super) async fn call(
+        &self,
+        peer: u64,
+        member: &Member,
+        hello: NumberedHello,
+        timeout: Duration,
+    ) -> Result<HelloReply, Box<dyn Error + Send + Sync>> {
+        let started = Instant::now();
+        let send = |kind, body| {
+            let remaining = timeout.saturating_sub(started.elapsed());
+            self.context.clients.call(peer, member, kind, body, remaining)
+        };
+
+        // Only a successful exchange puts an entry back.
+        let previous = self.outgoing.lock().remove(&peer);
+        if let Some(Outgoing { baseline, mut probed_at }) = previous {
+            let mut min_length = 0;
+            if self.is_probe_due(peer, probed_at) {
+                min_length = probe_length();
+                probed_at = started;
+            }
+
+            let request = codec::encode(&hello)?;
+            match send(RequestKind::HelloDelta, baseline.compress_request(&request, min_length)?).await {
+                Ok(response) => {
+                    let reply = baseline.expand_reply(&response.body)?;
+                    return Ok(self.finish_call(peer, request, reply, probed_at)?);
+                }
+                // The peer may have a different baseline, or have been rolled back to a version without deltas.
+                Err(CallError::NotHandled(_)) if started.elapsed() < timeout => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+
+        let request = encode_padded(hello)?;
+        let response = send(RequestKind::Hello, request.clone()).await?;
+        Ok(self.finish_call(peer, request, response.body, started)?)
+    }
+
+    /// Decodes a peer's hello, passes it to `respond`, and encodes the reply in the same form as the request.
+    pub(super) async fn serve<F: Future<Output = HelloReply>>(
+        &self,
+        peer: u64,
+        kind: RequestKind,
+        body: Vec<u8>,
+        respond: impl FnOnce(NumberedHello) -> F,
+    ) -> Result<Vec<u8>, CallError> {
+        let (request, baseline) = if kind == RequestKind::HelloDelta {
+            let baseline = self.incoming.lock().get(&peer).cloned();
+            let baseline = baseline.ok_or_else(|| not_handled(ExpandError::UnknownBaseline))?;
+            (baseline.expand_request(&body).map_err(not_handled)?, Some(baseline))
+        } else {
+            (body, None)
+        };
+
+        let mut reply = respond(codec::decode(&request).map_err(not_handled)?).await;
+        offer_deltas(&mut reply.hello.hello);
+        let encoded = codec::encode(&reply).map_err(not_handled)?;
+        let response = match baseline {
+            Some(baseline) => baseline.compress_reply(&encoded).map_err(not_handled)?,
+            None => encoded.clone(),
+        };
+
+        // An untrusted copy of the peer must not displace the baseline of the original.
+        if reply.trust == PeerTrust::Trusted {
+            self.incoming.lock().insert(peer, Arc::new(Baseline::new(request, encoded)));
+        }
+        Ok(response)
+    }
+
+    /// A lost probe takes four round trips longer to time out on a high-latency link, so it is sent that much earlier.
+    fn is_probe_due(&self, peer: u64, probed_at: Instant) -> bool {
+        let rtt = self.context.peers.read(peer, PeerState::rtt);
+        plus_round_trips(probed_at.elapsed(), 4, rtt) >= PROBE_AFTER
+    }
+
+    /// Decodes the reply, and keeps the exchange as the next baseline if the peer has kept it too.
+    fn finish_call(
+        &self,
+        peer: u64,
+        request: Vec<u8>,
+        reply: Vec<u8>,
+        probed_at: Instant,
+    ) -> Result<HelloReply, CodecError> {
+        let decoded: HelloReply = codec::decode(&reply)?;
+        if decoded.trust == PeerTrust::Trusted && accepts_deltas(&decoded.hello.hello) {
+            self.outgoing.lock().insert(peer, Outgoing { baseline: Baseline::new(request, reply), probed_at });
+        }
+        Ok(decoded)
+    }
+}
+
+fn probe_length() -> usize {
+    if mutant::active(Mutant::HelloNotPadded) { 0 } else { PACKET_MAX.into() }
+}
+
+fn encode_padded(mut numbered: NumberedHello) -> Result<Vec<u8>, CodecError> {
+    let missing = probe_length().saturating_sub(codec::encode(&numbered)?.len());
+    pad(&mut numbered.hello, missing);
+    codec::encode(&numbered)
+}
