@@ -13,7 +13,6 @@ use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
 use rules::state::NodeStatus;
 use tokio::sync::broadcast::Receiver;
-use tokio::time::sleep;
 
 use super::Admin;
 use crate::facts::{load, store};
@@ -199,7 +198,7 @@ impl Host for Admin {
 /// Adds confirmed guests to the cluster, and sends them their keys. Runs until it is aborted.
 pub(crate) async fn complete_invitations(admin: Arc<Admin>) {
     loop {
-        sleep(admin.config.times.hello_interval).await;
+        admin.cluster.ticker().next(admin.config.times.hello_interval).await;
         if let Some(seen) = admin.invitation().filter(|seen| seen.is_used() && seen.finished.is_none())
             && let Some(failures) = admin.add_guests(&seen).await
         {

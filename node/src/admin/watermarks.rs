@@ -13,7 +13,6 @@ use rules::member::{Fingerprint, Member};
 use rules::state::{NodeStatus, State};
 use serde::{Deserialize, Serialize};
 use tezos::{PublicKey, PublicKeyHash};
-use tokio::time::sleep;
 
 use super::Admin;
 use super::types::KeyPolicyReport;
@@ -170,7 +169,7 @@ pub(crate) async fn back_up_members(admin: Arc<Admin>) {
     let (dir, peers) = (&admin.config.backup_dir, admin.cluster.data_dir().peer_records());
     let mut known = None;
     loop {
-        sleep(admin.config.times.hello_interval).await;
+        admin.cluster.ticker().next(admin.config.times.hello_interval).await;
         let nodes = admin.cluster.view().borrow().nodes.clone();
         let nodes = nodes.iter().map(|(id, node)| (peers.present(*id, &node.member), node.status));
         let nodes: Vec<_> = nodes.collect();

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::member::RaftNode;
-use super::{Capabilities, View};
+use super::{Capabilities, Ticker, View};
 use crate::config::Times;
 use crate::exit::{Exit, ExitError};
 use crate::keys::KeystoreTiming;
@@ -24,6 +24,7 @@ use crate::peers::transport::CallError;
 pub(super) struct Context {
     pub(super) data_dir: DataDir,
     pub(super) times: Times,
+    pub(super) ticker: Ticker,
     pub(super) clock: Clock,
     pub(super) address: Address,
     pub(super) peers: PeerTable,

@@ -17,7 +17,7 @@ use rules::member::Member;
 use rules::names::Version;
 use status::Stuck;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::hello_channel::HelloChannel;
 use super::member::RaftNode;
@@ -44,8 +44,7 @@ pub(super) struct Gossip {
 /// Runs until it is aborted.
 pub(super) async fn run(gossip: Arc<Gossip>, raft_node: Arc<RaftNode>) {
     let context = &gossip.context;
-    let mut tick = interval(context.times.heartbeat);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = context.ticker.interval(context.times.heartbeat);
     let mut exchanges = JoinSet::new();
     // The last exchange with each peer, and when it began, unless it is outdated. There is one at a time, so
     // that an old one does not overwrite what a new one found.

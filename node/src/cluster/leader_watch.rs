@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use raft_store::types::{LogId, Types};
 use rules::mutant::{self, Mutant};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;
 use super::peer_server::not_handled;
@@ -59,7 +59,7 @@ pub(super) async fn beat(context: Arc<Context>, raft_node: Arc<RaftNode>) {
     let mut view = context.view.subscribe();
     while view.wait_for(|view| view.is_leader).await.is_ok() {
         raft_node.raft.trigger().heartbeat().await.ok();
-        sleep(context.times.heartbeat).await;
+        context.ticker.next(context.times.heartbeat).await;
     }
 }
 

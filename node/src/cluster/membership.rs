@@ -14,7 +14,7 @@ use raft_store::types::{LogId, Membership, Types};
 use rules::member::Member;
 use rules::mutant::{self, Mutant};
 use rules::state::{NodeRecord, NodeStatus};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::member::RaftNode;
 use super::shares::spare;
@@ -25,8 +25,7 @@ type Change = ChangeMembers<u64, Member>;
 
 /// Runs until it is aborted.
 pub(super) async fn run(context: Arc<Context>, raft_node: Arc<RaftNode>) {
-    let mut tick = interval(context.times.heartbeat);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = context.ticker.interval(context.times.heartbeat);
     let mut leader = Leader::default();
     loop {
         tick.tick().await;

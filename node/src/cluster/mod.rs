@@ -22,6 +22,7 @@ mod rivals;
 mod shares;
 mod start;
 mod state_check;
+mod ticker;
 pub mod view;
 mod view_loop;
 
@@ -59,6 +60,7 @@ pub(crate) use self::rivals::proven;
 pub use self::shares::NodeShares;
 pub use self::start::Bootstrapped;
 pub use self::state_check::StateCheck;
+pub use self::ticker::Ticker;
 pub use self::view::View;
 use crate::config::{Snapshots, Times};
 use crate::exit::ExitError;
@@ -109,6 +111,11 @@ impl Cluster {
     /// Returns what this node knows of the cluster, as it changes.
     pub fn view(&self) -> watch::Receiver<View> {
         self.0.context.view.subscribe()
+    }
+
+    /// Returns the source of timers for this node's periodic loops.
+    pub fn ticker(&self) -> Ticker {
+        self.0.context.ticker
     }
 
     /// Returns the replicated state, once this node is in a cluster.

@@ -18,7 +18,7 @@ use super::bootstrap::{MemberSpec, binding};
 use super::member::RaftNode;
 use super::{
     BootstrapError, Capabilities, Cluster, Context, ForwardHandler, Gossip, Inner, LeaderMonitor, Leadership, Rivals,
-    Setup, View, gossip, join, leader_watch, leadership, membership, peer_watch, progress, raft_config, rivals,
+    Setup, Ticker, View, gossip, join, leader_watch, leadership, membership, peer_watch, progress, raft_config, rivals,
     view_loop,
 };
 use crate::config::{RTT_MAX, Times, plus_round_trips};
@@ -58,6 +58,7 @@ impl Cluster {
         let context = Arc::new(Context {
             data_dir,
             times,
+            ticker: Ticker::start(),
             clock,
             address,
             peers,

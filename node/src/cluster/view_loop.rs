@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
 use raft_store::data_dir::CREATE_AGAIN;
 use raft_store::types::Types;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 use super::member::RaftNode;
 use super::progress::Progress;
@@ -26,8 +26,7 @@ pub(super) async fn run(context: Arc<Context>, pins: PinSet, raft_node: Arc<Raft
     let (mut is_closed, mut progress) = (false, Progress::default());
     let mut server = raft_node.raft.server_metrics();
     let mut peers = context.peers.changes();
-    let mut tick = interval(context.times.heartbeat);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = context.ticker.interval(context.times.heartbeat);
     loop {
         pins.replace(raft_node.pins());
         let mut view = current_view(&context, &raft_node);

@@ -22,7 +22,6 @@ use rules::state::NodeStatus;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use status::{Facts, NodeFacts, NodeReport, Role, Status};
-use tokio::time::sleep;
 
 pub(crate) use self::clocks::leader_clock;
 pub(crate) use self::keys::signed;
@@ -62,7 +61,7 @@ impl Observer {
             self.follow_shared_keys(&view);
             self.share_note(&view);
             self.share_records(&view, &mut findings, turn);
-            sleep(self.config.times.hello_interval).await;
+            self.cluster.ticker().next(self.config.times.hello_interval).await;
         }
     }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use raft_store::state_machine::run_blocking;
 use rules::member::{DiskHealth, Power};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::keys::Keyring;
@@ -33,7 +32,7 @@ pub async fn watch(
         cluster.set_keystore_timing(keyring.timing());
         cluster.set_capabilities(capabilities);
         tokio::select! {
-            () = sleep(interval) => {}
+            () = cluster.ticker().next(interval) => {}
             // The keyring exists as long as this task.
             _ = changes.changed() => {}
             changed = draining.changed() => {

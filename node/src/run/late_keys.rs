@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use raft_store::data_dir::{FileId, file_id};
 use status::Fault;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
 use super::systemd;
+use crate::cluster::Ticker;
 use crate::config::{Config, KeystoreConfig, PasswordSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::Keyring;
@@ -57,11 +57,11 @@ impl LateKeys {
     }
 
     /// Opens the keystores again when their files have changed, and reports an open signer. Runs until it is aborted.
-    pub(super) async fn watch(mut self, faults: Faults) {
+    pub(super) async fn watch(mut self, faults: Faults, ticker: Ticker) {
         let mut opened_at = Instant::now();
         loop {
             faults.set("keystores", self.error.clone().map(|error| Fault::Keystore { error }));
-            sleep(INTERVAL).await;
+            ticker.next(INTERVAL).await;
             let config = Arc::clone(&self.config);
             // Looking at a file can hang, for example on a network share.
             let Ok((files, open)) = spawn_blocking(move || (files(&config), open_signer(&config))).await else {

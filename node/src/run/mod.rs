@@ -144,7 +144,7 @@ async fn run(
     metrics.register_collector(ProblemMetric(Arc::downgrade(&observer)));
     let faults = observer.faults.clone();
     faults.set_source("log.level", config.log.level.clone().err());
-    let monitor = Monitor::start(Facts::source(&cluster), &config.times);
+    let monitor = Monitor::start(Facts::source(&cluster), &config.times, cluster.ticker());
     let admin = Admin::new(Arc::clone(&observer));
     host.set(Arc::<Admin>::downgrade(&admin)).ok();
     let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), Some(Arc::clone(&observer)));
@@ -172,7 +172,7 @@ async fn run(
     }
     tasks.spawn(serve_ops(listeners.ops, ops, drain.ended()));
     tasks.spawn(systemd::report_alive(monitor.clone(), faults.clone()));
-    tasks.spawn(keys.watch(faults.clone()));
+    tasks.spawn(keys.watch(faults.clone(), cluster.ticker()));
     let tls = certificate.as_ref().map(Certificate::acceptor).transpose()?;
     if let Some(certificate) = certificate {
         let (gauge, help) = (Gauge::default(), "Seconds until the HTTPS certificate ends");

@@ -9,7 +9,7 @@ use raft_store::state_machine::StateRef;
 use rules::state::{EnrolledKey, KeyRole};
 use status::Baker;
 use tezos::{ChainId, Kind, Level, PublicKeyHash};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::Witness;
 use crate::cluster::Cluster;
@@ -71,8 +71,7 @@ impl Witness {
         let minute = config.times.minute();
         let mut answers = BTreeMap::<PublicKeyHash, Answers>::new();
         let mut polled: Option<Instant> = None;
-        let mut tick = interval(config.times.witness_interval.min(COUNT_INTERVAL));
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = cluster.ticker().interval(config.times.witness_interval.min(COUNT_INTERVAL));
         loop {
             tick.tick().await;
             let is_leader = cluster.view().borrow().is_leader;

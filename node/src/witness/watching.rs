@@ -14,7 +14,7 @@ use rules::mutant::{self, Mutant};
 use rules::names::Address;
 use rules::state::EnrolledKey;
 use tezos::{ChainId, Level, LevelRound, PublicKeyHash};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::{Witness, rule};
 use crate::cluster::{Cluster, after, proven};
@@ -89,8 +89,7 @@ impl Witness {
     /// Looks for other signers while this node leads. Runs until it is aborted.
     pub async fn watch(self, cluster: Cluster, mempool: impl Mempool, times: Times) {
         let mut watched = BTreeMap::<PublicKeyHash, Watched>::new();
-        let mut tick = interval(times.witness_interval);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = cluster.ticker().interval(times.witness_interval);
         loop {
             tick.tick().await;
             let is_leader = cluster.view().borrow().is_leader;
@@ -125,8 +124,7 @@ impl Witness {
 
     /// Disables the keys for which a node of another cluster shows a proof. Runs until it is aborted.
     pub async fn read_cards(self, cluster: Cluster, times: Times) {
-        let mut tick = interval(times.heartbeat);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = cluster.ticker().interval(times.heartbeat);
         loop {
             tick.tick().await;
             if !cluster.view().borrow().is_leader {

@@ -64,7 +64,8 @@ impl Host {
         runtime::spawn(trust::check(cluster.clone(), Arc::clone(environment)));
         let has_balancer = environment.plan.theme == Theme::Slow;
         Ok(Running {
-            monitor: has_balancer.then(|| Monitor::start(Facts::source(&cluster), &environment.plan.times())),
+            monitor: has_balancer
+                .then(|| Monitor::start(Facts::source(&cluster), &environment.plan.times(), cluster.ticker())),
             process: Arc::clone(process),
             cluster,
             drain: Drain::new(Times::default()),

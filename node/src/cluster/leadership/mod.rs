@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rules::mutant::{self, Mutant};
 use rules::state::KeyRole;
 use tezos::PublicKeyHash;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use self::backoff::Backoff;
 use self::demand::Demand;
@@ -71,8 +71,7 @@ struct State {
 pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
     let monitor = &leadership.monitor;
     let context = &leadership.context;
-    let mut tick = interval(context.times.heartbeat);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = context.ticker.interval(context.times.heartbeat);
     loop {
         tick.tick().await;
         raft_node.raft.runtime_config().elect(monitor.is_candidate(&raft_node) && !monitor.awaits_election());

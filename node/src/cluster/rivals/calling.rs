@@ -18,7 +18,7 @@ use rules::names::Address;
 use rules::policy::StopRequest;
 use rules::state::NodeStatus;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 
 use super::{MEETING_TIME, Rivals};
 use crate::cluster::peer_server::not_handled;
@@ -39,8 +39,7 @@ pub(in crate::cluster) async fn run(cluster: Cluster) {
 
 async fn call_all(cluster: &Cluster) {
     let rivals = &cluster.0.rivals;
-    let mut tick = interval(rivals.context.times.hello_interval);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = rivals.context.ticker.interval(rivals.context.times.hello_interval);
     let (mut tasks, mut seen) = (JoinSet::new(), BTreeMap::new());
     let mut has_logged_removal = false;
     let mut calls = BTreeMap::<Address, AbortHandle>::new();
@@ -68,8 +67,7 @@ async fn call_all(cluster: &Cluster) {
 /// Commits what stopped nodes have handed over, and the orders for lost clusters.
 async fn commit(cluster: &Cluster) {
     let rivals = &cluster.0.rivals;
-    let mut tick = interval(rivals.context.times.heartbeat);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = rivals.context.ticker.interval(rivals.context.times.heartbeat);
     loop {
         tick.tick().await;
         let mut commands: Vec<_> = rivals.with_cards(|local, _| {

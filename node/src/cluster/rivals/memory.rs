@@ -10,7 +10,7 @@ use raft_store::data_dir::DataDir;
 use raft_store::state_machine::run_blocking;
 use rules::member::Member;
 use tezos::{ChainId, Kind, LevelRound, PublicKeyHash};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::Rivals;
 use crate::cluster::{Cluster, rotating_batch};
@@ -107,7 +107,7 @@ pub(in crate::cluster) async fn keep(rivals: Arc<Rivals>) {
     let (mut written, mut minute) = (memory.lock().file(), Instant::now());
     let mut has_failed = false;
     loop {
-        sleep(rivals.context.times.hello_interval).await;
+        rivals.context.ticker.next(rivals.context.times.hello_interval).await;
         let is_due = minute.elapsed() >= MINUTE;
         if is_due {
             minute = Instant::now();

@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use raft_store::runtime;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
+use crate::cluster::Ticker;
 use crate::config::Times;
 
 pub use evaluate::{Check, Health, HealthEvaluator, NodeRole};
@@ -25,8 +26,8 @@ pub use facts::{Facts, Source};
 pub use metrics::ClusterMetrics;
 pub(super) use metrics::family;
 
-/// The time between two evaluations.
-const INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two evaluations. As a multiple of the default heartbeat interval, it adds no wake-ups.
+const INTERVAL: Duration = Duration::from_millis(200);
 
 /// After this time without a tick, the runtime counts as stuck and the node should be restarted. So
 /// it must be much longer than any delay that passes without a restart.
@@ -42,7 +43,7 @@ pub struct Monitor {
 
 impl Monitor {
     /// Starts to evaluate the facts from `source`.
-    pub fn start(source: Source, times: &Times) -> Self {
+    pub fn start(source: Source, times: &Times, ticker: Ticker) -> Self {
         let mut evaluator = HealthEvaluator::new(times);
         let facts = Arc::clone(&source);
         let mut evaluate = move || {
@@ -51,8 +52,7 @@ impl Monitor {
         };
         let (sender, latest) = watch::channel(evaluate());
         runtime::spawn(async move {
-            let mut ticks = interval(INTERVAL);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut ticks = ticker.interval(INTERVAL);
             loop {
                 tokio::select! {
                     () = sender.closed() => return,

@@ -72,7 +72,7 @@ async fn the_metrics_show_each_high_watermark() {
         },
         ..Default::default()
     });
-    let monitor = crate::ops::health::Monitor::start(source, &Times::default());
+    let monitor = crate::ops::health::Monitor::start(source, &Times::default(), crate::cluster::Ticker::start());
     let node = &world.nodes[&1];
     let replica = node.path.replica().clone();
     node.metrics.register_collector(crate::ops::health::ClusterMetrics::new(replica, monitor));
