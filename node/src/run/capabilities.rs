@@ -6,6 +6,7 @@ use std::time::Duration;
 use raft_store::state_machine::run_blocking;
 use rules::member::{DiskHealth, Power};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::keys::Keyring;
@@ -21,10 +22,12 @@ pub async fn watch(
 ) {
     let mut changes = keyring.changes();
     let mut disk = DiskSpeed::default();
+    let mut space = FreeSpace::default();
     loop {
+        let health = space.health(|| run_blocking(|| cluster.data_dir().check_disk()));
         changes.borrow_and_update();
         let draining_now = *draining.borrow_and_update();
-        let mut capabilities = current(&cluster, &keyring, draining_now);
+        let mut capabilities = current(&cluster, &keyring, draining_now, health);
         if disk.is_slow(&cluster.view().borrow(), interval) && capabilities.disk != DiskHealth::Full {
             capabilities.disk = DiskHealth::Slow;
         }
@@ -41,6 +44,27 @@ pub async fn watch(
                 }
             }
         }
+    }
+}
+
+/// Limits how often free space is checked, because each check moves the worker to another thread.
+#[derive(Debug, Default)]
+struct FreeSpace {
+    healthy_at: Option<Instant>,
+}
+
+impl FreeSpace {
+    const INTERVAL: Duration = Duration::from_secs(2);
+
+    /// A disk that is running low is checked on every call, so that its reserve is released before a write fails.
+    fn health(&mut self, check: impl FnOnce() -> DiskHealth) -> DiskHealth {
+        if self.healthy_at.is_some_and(|at| at.elapsed() < Self::INTERVAL) {
+            return DiskHealth::Healthy;
+        }
+
+        let health = check();
+        self.healthy_at = (health == DiskHealth::Healthy).then(Instant::now);
+        health
     }
 }
 
@@ -71,12 +95,12 @@ impl DiskSpeed {
     }
 }
 
-fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities {
+fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealth) -> Capabilities {
     let view = cluster.view().borrow().clone();
     let mut capabilities = Capabilities {
         // The only voter keeps serving until another one takes its place.
         draining: draining || (view.is_leaving() && view.voters.len() > 1),
-        disk: run_blocking(|| cluster.data_dir().check_disk()),
+        disk,
         votes_only: keyring.votes_only(),
         ..Capabilities::default()
     };
@@ -105,6 +129,19 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool) -> Capabilities
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn free_space_is_checked_every_two_seconds_until_it_runs_low_r17() {
+        let mut space = FreeSpace::default();
+        assert_eq!(space.health(|| DiskHealth::Healthy), DiskHealth::Healthy);
+        tokio::time::advance(Duration::from_millis(1_900)).await;
+        assert_eq!(space.health(|| panic!("checked too soon")), DiskHealth::Healthy);
+
+        tokio::time::advance(Duration::from_millis(100)).await;
+        for health in [DiskHealth::AlmostFull, DiskHealth::Full, DiskHealth::Healthy] {
+            assert_eq!(space.health(|| health), health);
+        }
+    }
 
     #[test]
     fn a_disk_is_slow_after_several_slow_fsyncs_r18() {
