@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use hsm::parent::Ceremony;
 use hsm::{CopyRequest, KeyName, WrappedKey};
+use raft_store::state_machine::run_blocking;
 use ring::agreement::{EphemeralPrivateKey, UnparsedPublicKey, X25519, agree_ephemeral};
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
@@ -58,7 +59,7 @@ impl Source {
     pub(crate) async fn find(config: &Config, key: PublicKeyHash) -> Result<Self> {
         for (dir, password) in key_files(config) {
             let path = file::path(dir, &key);
-            if path.exists() {
+            if run_blocking(|| path.exists()) {
                 return Ok(Self::File(path, password.clone()));
             }
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hsm::parent::{CachedPinStore, Ceremony, PinStore as _, SharedPinStore, TokenConfig};
 use hsm::{HsmError, HsmErrorKind};
+use raft_store::state_machine::run_blocking;
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -156,9 +157,9 @@ impl Opener {
 
     /// Opens all files. An error of one file concerns its key only (R41).
     async fn open(&self) -> Result<(), HsmError> {
-        let files = sealed::list(&self.dir).map_err(|error| HsmError::unusable(error.to_string()))?;
+        let files = run_blocking(|| sealed::list(&self.dir)).map_err(|error| HsmError::unusable(error.to_string()))?;
         let mut new = Opened::default();
-        let shares = share_file::read_all(&self.dir).unwrap_or_else(|error| {
+        let shares = run_blocking(|| share_file::read_all(&self.dir)).unwrap_or_else(|error| {
             new.problems.errors.push(error.what);
             new.shares.clone_from(&self.opened.borrow().shares);
             Vec::new()
@@ -193,7 +194,7 @@ impl Opener {
                 }
                 new.problems.errors.push(error);
                 // A key that is open is in memory, and needs no token to stay open.
-                if let Ok(sealed) = Sealed::read(&path)
+                if let Ok(sealed) = run_blocking(|| Sealed::read(&path))
                     && let Some(open) = before.signers.get(&sealed.public_key.hash())
                 {
                     let key = sealed.public_key.hash();
@@ -242,7 +243,7 @@ impl Opener {
 
 /// Opens one file. The outer error is that of the token, the inner one that of the file.
 async fn open_file(token: &Ceremony, path: &Path) -> Result<Result<FileSigner, String>, HsmError> {
-    let sealed = match Sealed::read(path) {
+    let sealed = match run_blocking(|| Sealed::read(path)) {
         Ok(sealed) => sealed,
         Err(error) => return Ok(Err(error.to_string())),
     };

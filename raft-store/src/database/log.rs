@@ -19,6 +19,7 @@ use super::tail::Tail;
 use super::{Database, DurableExtent, StoreError, Torn};
 use crate::audit::{Auditor, audited_entry};
 use crate::codec::MAX_FRAME;
+use crate::state_machine::run_blocking;
 use crate::types::{Entry, LogId, Types, Vote, holds};
 
 /// The minimum number of purged rows to delete at a time. Many small tombstones slow down every
@@ -158,10 +159,21 @@ impl Log {
             let start = start.max(bounds.purged.next_index());
             (start, bounds.tail.read(start, &range, limit))
         };
-        let end = newest.first().map(|entry| entry.log_id.index);
-        if end == Some(start) {
+        if newest.first().is_some_and(|entry| entry.log_id.index == start) {
             return Ok(newest);
         }
+        run_blocking(|| self.read_from_disk(start, &range, limit, newest))
+    }
+
+    /// Reads the entries from `start` that are no longer in memory, and appends `newest` if they fit.
+    fn read_from_disk(
+        &self,
+        start: u64,
+        range: &impl RangeBounds<u64>,
+        limit: usize,
+        newest: Vec<Entry>,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let end = newest.first().map(|entry| entry.log_id.index);
         let path = self.database.path();
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes: usize = 0;

@@ -54,7 +54,8 @@ impl Keyring {
 
     /// Changes the records. The file is written only if they differ.
     fn remember(&self, change: impl Fn(&mut SharedKeys)) -> Result<(), ExitError> {
-        let _one_at_a_time = self.remembering.lock();
+        // The holder of the lock may be waiting for a hung disk.
+        let _one_at_a_time = self.remembering.try_lock().unwrap_or_else(|| run_blocking(|| self.remembering.lock()));
         let mut records = self.records();
         change(&mut records);
         if records == *self.records.read() {
@@ -214,5 +215,28 @@ impl Keyring {
         let mut shares = self.shares.read().get(key).cloned().unwrap_or_default();
         shares.extend(self.stores().flat_map(|store| store.shares(key)));
         shares
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn waiting_for_a_hung_write_does_not_stall_other_tasks() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let keyring = Arc::new(Keyring::default());
+        let _hung_write = keyring.remembering.lock();
+
+        let (sender, receiver) = mpsc::channel();
+        let waiting = Arc::clone(&keyring);
+        runtime.spawn(async move {
+            tokio::spawn(async move { sender.send(()) });
+            waiting.remember(|_| {})
+        });
+        receiver.recv_timeout(Duration::from_secs(20)).expect("the worker is blocked");
     }
 }
