@@ -83,7 +83,10 @@ fn start(file: &Path) -> Result<(), ExitError> {
     let config = Config::load(file)?;
     allow_open_files(&config.signer.limits)?;
     let _log = log::init(config.log.clone()).map_err(ExitError::failed)?;
+    // More workers would mostly wake each other up. The runtime must still be the multi-threaded kind, so that
+    // `run_blocking` can move the other tasks to a new thread while a disk hangs.
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
         .enable_all()
         .build()
         .map_err(|error| io_error("cannot start threads", &error))?;
