@@ -5,8 +5,8 @@ mod mount;
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -47,6 +47,29 @@ pub fn write_atomically(path: &Path, pieces: &[&[u8]]) -> io::Result<()> {
     }
     sync(&file, &staged);
     rename(&staged, path)
+}
+
+/// Overwrites part of a file in place and syncs it. A power cut can leave anything in that range. A
+/// failed fsync ends the process.
+///
+/// Returns `false` without writing unless the file can be opened and contains exactly `expected`.
+/// The file could have been deleted or restored from a copy, in which case the caller must replace it.
+pub(crate) fn overwrite(path: &Path, expected: &[u8], offset: usize, bytes: &[u8]) -> io::Result<bool> {
+    let Ok(mut file) = OpenOptions::new().read(true).write(true).open(path) else {
+        return Ok(false);
+    };
+    let mut found = Vec::new();
+    file.read_to_end(&mut found).map_err(|error| at(path, error))?;
+    if found != expected {
+        return Ok(false);
+    }
+
+    let offset = u64::try_from(offset).map_err(io::Error::other)?;
+    file.write_all_at(bytes, offset).map_err(|error| at(path, error))?;
+    if let Err(error) = file.sync_data() {
+        exit_on_io_error("fsync", path, &error);
+    }
+    Ok(true)
 }
 
 /// Renames a file or directory on the same disk, and fsyncs both directories. A failed fsync ends the

@@ -5,13 +5,14 @@
 //!
 //! Log and vote share one write-ahead log, as in RocksDB: after a power cut there is a
 //! prefix of all batches. (`tests/store/wal_matrix.rs` shows that RocksDB cuts off a torn batch.)
-//! The small files are replaced and synced in one step.
+//! The small files are replaced and synced in one step, but a power cut can tear an in-place write.
 //!
 //! **Invariant:** no configuration uses this (R7).
 
 mod database;
 mod driver;
 mod files;
+mod overwrite;
 
 use std::io;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 pub use self::database::DiskImage;
 use self::database::MemoryDatabase;
 pub use self::driver::{Driver, Synced};
+use self::overwrite::Overwrite;
 use crate::codec;
 use crate::database::check::Found;
 use crate::database::progress::{Job, Progress};
@@ -59,6 +61,7 @@ struct Content {
     pending: Vec<(u64, Batch)>,
     /// What to do when the batch with this number is synced.
     jobs: Vec<(u64, Job)>,
+    overwrite: Option<Overwrite>,
     progress: Arc<Progress>,
     held: bool,
     full: bool,
@@ -202,6 +205,7 @@ impl MemoryDisk {
         let mut content = self.content.lock();
         content.end_process();
         content.pending.clear();
+        content.overwrite = None;
         content.durable.clone_from(&image);
         content.live = image;
     }

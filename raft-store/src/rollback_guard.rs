@@ -94,7 +94,7 @@ impl RollbackGuard {
         before != (self.vote, self.committed, self.synced)
     }
 
-    /// Writes and syncs the file. A failed fsync ends the process.
+    /// Writes and syncs the file in format 1, as a clean shutdown leaves it. A failed fsync ends the process.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         disk::write_atomically(path, &[&codec::encode(self)?])
     }

@@ -86,10 +86,15 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
     }
 }
 
-async fn restart(world: &mut World, id: u64, program: &Path) {
+pub(super) async fn shut_down(world: &mut World, id: u64) {
     let node = world.cluster.node(id).unwrap();
     node.signal(Signal::TERM).unwrap();
     assert!(node.wait_ended(PATIENCE).await.unwrap().success());
+}
+
+pub(super) async fn restart(world: &mut World, id: u64, program: &Path) {
+    shut_down(world, id).await;
+    let node = world.cluster.node(id).unwrap();
     node.program = program.to_owned();
     node.start().unwrap();
     world.ready().await;

@@ -105,6 +105,7 @@ pub const REQUIRED: &[&str] = &[
     "fault: clone after",
     "disk: unsynced tail lost",
     "disk: part of the tail survived",
+    "disk: rollback guard write interrupted",
     // Signers and clocks.
     "fault: signer fails",
     "fault: signer hangs",

@@ -14,6 +14,7 @@
 
 #[path = "../../../raft-store/tests/store/archive/mod.rs"]
 mod archive;
+mod guard;
 mod interrupted;
 
 use std::io::{BufRead as _, BufReader};
@@ -36,7 +37,7 @@ use tempfile::TempDir;
 use tokio::sync::Mutex;
 
 const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
-/// What the child does: `create` or `open` a data directory, or `use` its store.
+/// What the child does: `create` or `open` a data directory, or `use` or `start-and-stop` its store.
 const JOB: &str = "QUORATE_TEST_JOB";
 /// How many disks to test; the default is 5.
 const SEEDS: &str = "QUORATE_TEST_SEEDS";
@@ -74,6 +75,9 @@ async fn subprocess_main() {
         println!("created");
         return;
     }
+    if job == "start-and-stop" {
+        return guard::start_and_stop(directory).await;
+    }
     let opened = DataDir::open(directory, None).unwrap_or_else(ended);
     if job == "open" {
         return;
@@ -108,6 +112,7 @@ fn ended<T>(error: DataDirError) -> T {
 struct Acknowledged {
     vote: u64,
     entry: Option<u64>,
+    peer_port: u16,
     created: bool,
 }
 
@@ -134,6 +139,7 @@ impl Running {
                 match line.split_once(' ') {
                     Some(("vote", term)) => heard.vote = term.parse().unwrap(),
                     Some(("entry", index)) => heard.entry = Some(index.parse().unwrap()),
+                    Some(("peer", port)) => heard.peer_port = port.parse().unwrap(),
                     _ if line.ends_with("created") => heard.created = true,
                     _ => {}
                 }

@@ -22,13 +22,16 @@ pub(crate) trait Files: Debug + Send + Sync {
     /// Replaces a file in one step, durably.
     fn write(&self, name: &'static str, content: &[u8]) -> io::Result<()>;
 
+    /// Overwrites part of a file in place, as [`disk::overwrite`](crate::disk::overwrite) does.
+    fn overwrite(&self, name: &'static str, expected: &[u8], offset: usize, bytes: &[u8]) -> io::Result<bool>;
+
     /// Returns the state of the disk.
     fn check_disk(&self) -> DiskHealth;
 
     /// Opens the database, and syncs what was read.
     fn open_database(&self, guard: &RollbackGuard) -> Result<Log, StoreError>;
 
-    /// Calls [`PeriodicWriter::write`] regularly, and a last time when the returned value is dropped.
+    /// Calls [`PeriodicWriter::write`] regularly, and [`PeriodicWriter::close`] when the returned value is dropped.
     fn write_regularly(&self, writer: PeriodicWriter) -> io::Result<Box<dyn Debug + Send>>;
 }
 

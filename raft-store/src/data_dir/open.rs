@@ -10,12 +10,13 @@ use zeroize::Zeroizing;
 
 use super::directory::{self, Directory};
 use super::files::Files;
+use super::guard_file::StoredGuard;
 use super::{BOOT, DataDir, DataDirError, GUARD, IDENTITY, PEERS, PeerRecords, file_id};
+use crate::disk;
 use crate::hello::Boot;
 use crate::identity::{ClusterState, Identity};
 use crate::rollback_guard::RollbackGuard;
 use crate::types::covers;
-use crate::{codec, disk};
 
 impl DataDir {
     /// Returns whether the node in a directory is in a cluster, only to give advice. It changes and locks nothing.
@@ -64,8 +65,9 @@ impl DataDir {
             .map_err(|error| DataDirError::damaged(&files.path().join(IDENTITY), error))?;
         check_not_retired(files.path(), &identity.cluster)?;
         let path = files.path().join(GUARD);
-        let guard = read_guards(&path, &files.read(GUARD)?, mirror, identity.fingerprint())?;
-        let peers = PeerRecords::new(files.decode(PEERS)?);
+        let StoredGuard { guard, peers } = read_guards(&path, &files.read(GUARD)?, mirror, identity.fingerprint())?;
+        let peers_at_last_shutdown = files.decode(PEERS)?;
+        let peers = PeerRecords::new(peers.unwrap_or(peers_at_last_shutdown));
         let boot = count_boot(&*files, &guard, nonce)?;
         Ok(Self {
             periodic_writer: Mutex::new(None),
@@ -93,14 +95,18 @@ pub(super) fn check_not_retired(dir: &Path, cluster: &ClusterState) -> Result<()
 /// existed once must exist.
 pub(super) fn read_guards(
     path: &Path,
-    frame: &[u8],
+    bytes: &[u8],
     mirror: Option<&Path>,
     own: Fingerprint,
-) -> Result<RollbackGuard, DataDirError> {
-    let guard = decode_guard(path, frame, own)?;
-    let Some(mirror) = mirror else {
-        return Ok(guard);
-    };
+) -> Result<StoredGuard, DataDirError> {
+    let mut stored = decode_guard(path, bytes, own)?;
+    if let Some(mirror) = mirror {
+        stored.guard = merge_mirror(stored.guard, mirror)?;
+    }
+    Ok(stored)
+}
+
+fn merge_mirror(guard: RollbackGuard, mirror: &Path) -> Result<RollbackGuard, DataDirError> {
     if !mirror.exists() {
         if guard.mirrored && may_be_unmounted(mirror) {
             return Err(DataDirError::NoSecondGuard(mirror.to_owned()));
@@ -112,7 +118,7 @@ pub(super) fn read_guards(
             return Ok(guard);
         }
     }
-    let other = decode_guard(mirror, &directory::read(mirror)?, own)?;
+    let other = decode_guard(mirror, &directory::read(mirror)?, guard.fingerprint)?.guard;
     Ok(RollbackGuard {
         boot: guard.boot.max(other.boot),
         vote: match other.vote {
@@ -135,13 +141,13 @@ fn may_be_unmounted(file: &Path) -> bool {
 }
 
 /// Decodes a rollback guard, and checks that it is that of this node.
-fn decode_guard(path: &Path, frame: &[u8], own: Fingerprint) -> Result<RollbackGuard, DataDirError> {
-    let guard: RollbackGuard = codec::decode(frame).map_err(|error| DataDirError::damaged(path, error))?;
-    if guard.fingerprint != own {
-        let reason = format!("it is the guard of another node, {}", guard.fingerprint);
+fn decode_guard(path: &Path, bytes: &[u8], own: Fingerprint) -> Result<StoredGuard, DataDirError> {
+    let stored = StoredGuard::decode(path, bytes)?;
+    if stored.guard.fingerprint != own {
+        let reason = format!("it is the guard of another node, {}", stored.guard.fingerprint);
         return Err(DataDirError::damaged(path, reason));
     }
-    Ok(guard)
+    Ok(stored)
 }
 
 /// Counts this start, and syncs that before anything else happens. If the last start is lower than

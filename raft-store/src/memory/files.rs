@@ -66,15 +66,22 @@ impl Files for MemoryFiles {
     }
 
     fn read(&self, name: &'static str) -> Result<Vec<u8>, DataDirError> {
-        let file = self.disk.lock_for(self.epoch)?.live.files.get(name).cloned();
+        let mut content = self.disk.lock_for(self.epoch)?;
+        content.finish_overwrite(name);
+        let file = content.live.files.get(name).cloned();
         file.ok_or_else(|| DataDirError::damaged(&self.path().join(name), "the file is missing"))
     }
 
     fn write(&self, name: &'static str, bytes: &[u8]) -> io::Result<()> {
         let mut content = self.disk.lock_for(self.epoch)?;
+        content.finish_overwrite(name);
         content.durable.files.insert(name, bytes.to_owned());
         content.live.files.insert(name, bytes.to_owned());
         Ok(())
+    }
+
+    fn overwrite(&self, name: &'static str, expected: &[u8], offset: usize, bytes: &[u8]) -> io::Result<bool> {
+        Ok(self.disk.lock_for(self.epoch)?.begin_overwrite(name, expected, offset, bytes))
     }
 
     fn check_disk(&self) -> DiskHealth {
@@ -108,8 +115,8 @@ struct LastWrite(Arc<Mutex<Option<PeriodicWriter>>>);
 
 impl Drop for LastWrite {
     fn drop(&mut self) {
-        if let Some(mut writer) = self.0.lock().take() {
-            writer.write().ok();
+        if let Some(writer) = self.0.lock().take() {
+            writer.close().ok();
         }
     }
 }

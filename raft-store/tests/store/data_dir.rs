@@ -2,6 +2,7 @@
 //! opened is refused with its exit code and the next command, and opening never creates anything.
 
 mod guard;
+mod slots;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use crate::entries::{id, start_append, vote};
 use openraft::storage::RaftLogStorage as _;
@@ -150,4 +151,26 @@ async fn a_log_older_than_its_guard_is_refused() {
     let dir = disk.open_node([2; 16]).unwrap();
     let behind = dir.open_store(&Auditor::default()).unwrap_err();
     assert!(matches!(behind, DataDirError::RolledBack { .. }), "{behind}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn power_cut_tears_only_a_guard_write_that_is_in_progress_r8() {
+    let during = Duration::from_millis(1);
+    let after = rollback_guard::INTERVAL / 2;
+    for (delay, survivors, port) in
+        [(during, 0, 1), (during, 20, 1), (during, 4095, 1), (during, 4096, 2), (after, 20, 2)]
+    {
+        let disk = made();
+        let (dir, _log) = open(&disk);
+        sleep(delay).await;
+        for address in ["paris:1", "paris:2"] {
+            dir.peer_records().set_address(2, &address.parse().unwrap());
+            sleep(rollback_guard::INTERVAL).await;
+        }
+
+        disk.power_cut(0);
+        assert_eq!(disk.tear_overwrite(|_length| survivors), delay == during);
+        let (restarted, _log) = open(&disk);
+        assert_eq!(restarted.peer_records().address(2).unwrap().port(), port, "{survivors} bytes after {delay:?}");
+    }
 }

@@ -40,6 +40,9 @@ impl Host {
         self.environment.network.set_power(self.machine, false);
         let survivors = self.sim_disk.survivors(pending);
         self.disk.power_cut(survivors);
+        if self.disk.tear_overwrite(|length| self.sim_disk.survivors(length)) {
+            self.environment.coverage.count("disk: rollback guard write interrupted");
+        }
         if pending == 0 {
             return Left::Nothing;
         }

@@ -17,6 +17,7 @@ const MUTANTS: &str = "mutants::";
 const UNCOMMON_SOFTWARE: &[&str] = &[
     // Earlier builds
     "e2e::cluster::returning_nodes::an_old_node_of_an_earlier_version",
+    "e2e::compatibility::downgrade::",
     "e2e::compatibility::invocations::release_passes::",
     "e2e::compatibility::upgrade::",
     "e2e::compatibility::whole_key::",
@@ -56,6 +57,7 @@ const VARIATIONS: &[&str] = &[
     "kill_store::interrupted::",
     "store::wal_matrix::damage_to_any_file",
     "store::wal_matrix::the_damage_matrix_holds_for_uncommitted",
+    "store_power::guard::",
     "store_power::interrupted::",
     // Every release and token, and the regeneration of test vectors
     "e2e::api::taquito::taquito_makes",

@@ -1,0 +1,82 @@
+//! Keeps the rollback guard, its mirror and the peer records up to date on disk.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use super::files::Files;
+use super::guard_file::{GuardFile, Location};
+use super::{DataDir, PEERS, PeerRecords};
+use crate::database::Log;
+use crate::hello::PeerRecord;
+use crate::rollback_guard::RollbackGuard;
+
+/// Writes the files that change regularly.
+#[derive(Debug)]
+pub(crate) struct PeriodicWriter {
+    files: Arc<dyn Files>,
+    primary: GuardFile,
+    mirror: Option<GuardFile>,
+    guard: RollbackGuard,
+    peers: PeerRecords,
+    written_peers: BTreeMap<u64, PeerRecord>,
+    pub(super) log: Log,
+}
+
+impl PeriodicWriter {
+    /// Writes the first guard of this boot. `log` must already have passed the previous guard's check.
+    pub(super) fn start(dir: &DataDir, log: Log) -> io::Result<Self> {
+        let mut guard = RollbackGuard { boot: dir.boot.counter, mirrored: dir.mirror.is_some(), ..dir.guard.clone() };
+        guard.update(&log.durable());
+        let mut writer = Self {
+            files: Arc::clone(&dir.files),
+            primary: GuardFile::new(Location::DataDir(Arc::clone(&dir.files))),
+            mirror: dir.mirror.clone().map(Location::Mirror).map(GuardFile::new),
+            guard,
+            peers: dir.peers.clone(),
+            written_peers: dir.peers.all(),
+            log,
+        };
+
+        // A new mirror must exist before the guard says so, or a crash here would look like its loss.
+        writer.write_mirror()?;
+        writer.primary.write(&writer.guard, &writer.written_peers)?;
+        Ok(writer)
+    }
+
+    /// Writes whatever has changed.
+    pub(crate) fn write(&mut self) -> io::Result<()> {
+        let guard_changed = self.update_guard()?;
+        let peers = self.peers.all();
+        if guard_changed || peers != self.written_peers {
+            self.primary.write(&self.guard, &peers)?;
+            self.written_peers = peers;
+        }
+        if guard_changed {
+            self.write_mirror()?;
+        }
+        Ok(())
+    }
+
+    /// Writes everything one last time, in the format that earlier versions can read.
+    ///
+    /// **Invariant:** the `peers` file is stale while a node runs, so it is brought up to date before
+    /// the guard returns to the format that relies on it.
+    pub(crate) fn close(mut self) -> io::Result<()> {
+        self.update_guard()?;
+        self.files.encode(PEERS, &self.peers.all())?;
+        self.primary.close(&self.guard)?;
+        self.mirror.map_or(Ok(()), |mirror| mirror.close(&self.guard))
+    }
+
+    /// Returns whether the guard has changed.
+    fn update_guard(&mut self) -> io::Result<bool> {
+        self.log.write_committed()?;
+        Ok(self.guard.update(&self.log.durable()))
+    }
+
+    fn write_mirror(&mut self) -> io::Result<()> {
+        let no_peers = BTreeMap::new();
+        self.mirror.as_mut().map_or(Ok(()), |mirror| mirror.write(&self.guard, &no_peers))
+    }
+}

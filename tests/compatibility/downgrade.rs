@@ -1,0 +1,113 @@
+//! R34: a node can return to 0.7.0 after a clean shutdown, and no version trusts a stale rollback guard.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use cli::dev::config::Plan;
+use raft_store::disk;
+use test_kit::copy;
+use tezos::{Curve, Kind};
+
+use super::builds::release_build;
+use super::upgrade::{restart, shut_down};
+use crate::cluster::replace_nodes::bake;
+use crate::support::world::{PATIENCE, World, attestation, more, plan, quorate};
+
+const RELEASE_0_7_0: &str = "9c812f83";
+
+async fn cluster_of(program: &Path) -> World {
+    World::create(Plan { program: program.to_owned(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await
+}
+
+/// Starts a node that must exit with code 65, and returns what it logged.
+async fn refusal(world: &mut World, id: u64, program: &Path) -> String {
+    let node = world.cluster.node(id).unwrap();
+    fs::remove_file(node.log()).unwrap();
+    node.program = program.to_owned();
+    node.start().unwrap();
+
+    let status = node.wait_ended(PATIENCE).await.unwrap();
+    let log = fs::read_to_string(node.log()).unwrap();
+    assert_eq!(status.code(), Some(65), "{log}");
+    log
+}
+
+fn stored_files(data_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let entries = fs::read_dir(data_dir).unwrap().chain(fs::read_dir(data_dir.join("db")).unwrap());
+    let files = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    files.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
+async fn rolling_downgrade_to_0_7_0_and_second_upgrade_lose_no_request_r34() {
+    let earlier = release_build(RELEASE_0_7_0);
+    let mut world = cluster_of(&earlier).await;
+    let signed = Arc::<AtomicUsize>::default();
+    let done = Arc::<AtomicBool>::default();
+    let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
+    let baker = tokio::spawn(bake(world.client(&[1, 2, 3]), seen, Arc::clone(&signed), Arc::clone(&done)));
+
+    for program in [Path::new(quorate()), &earlier, Path::new(quorate())] {
+        for id in 1..=3 {
+            restart(&mut world, id, program).await;
+            more(&signed, 20).await;
+        }
+    }
+
+    done.store(true, Ordering::Relaxed);
+    baker.await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
+async fn downgrade_after_a_crash_is_refused_without_changing_any_file_r34() {
+    let earlier = release_build(RELEASE_0_7_0);
+    let mut world = cluster_of(&earlier).await;
+    restart(&mut world, 1, Path::new(quorate())).await;
+    world.kill(1);
+
+    let data_dir = world.node(1).data_dir();
+    let before = stored_files(&data_dir);
+    let log = refusal(&mut world, 1, &earlier).await;
+    assert!(log.contains("rollback-guard: format 2 is unknown"), "{log}");
+    assert!(stored_files(&data_dir) == before, "the refusal changed the data directory");
+
+    // The runbook's fix: start the newer version, and stop it cleanly.
+    world.cluster.node(1).unwrap().program = quorate().into();
+    world.start(1);
+    world.ready().await;
+    restart(&mut world, 1, &earlier).await;
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
+async fn each_version_detects_the_loss_of_the_other_versions_writes_r11() {
+    let earlier = release_build(RELEASE_0_7_0);
+    let current = PathBuf::from(quorate());
+    for (reader, writer) in [(&earlier, &current), (&current, &earlier)] {
+        let mut world = cluster_of(&earlier).await;
+        restart(&mut world, 1, reader).await;
+        shut_down(&mut world, 1).await;
+        let database = world.node(1).data_dir().join("db");
+        let backup = world.dir().join("old-db");
+        copy(&database, &backup);
+
+        world.cluster.node(1).unwrap().program.clone_from(writer);
+        world.start(1);
+        world.ready().await;
+        let key = world.key(Curve::Ed25519);
+        let level_round = world.next_level_round();
+        world.insist(&[1], &key, &attestation(&key, level_round, 0)).await.signature();
+        world.marked(1, &key, Kind::Attestation, level_round).await;
+        shut_down(&mut world, 1).await;
+
+        disk::remove(&database).unwrap();
+        copy(&backup, &database);
+        let log = refusal(&mut world, 1, reader).await;
+        assert!(log.contains("and the guard has"), "{log}");
+    }
+}
