@@ -1,14 +1,17 @@
-//! The command `quorate-chaos bench`: measures how fast three real nodes sign, beside the limit of
-//! this machine.
+//! The command `quorate-chaos bench`: measures how fast three real nodes sign, compared with this
+//! machine's lower bound, and what they cost per day.
 
 mod connection;
+mod counters;
+mod disks;
 mod failover;
+mod footprint;
 mod limit;
 mod load;
 mod table;
 
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
 use std::{env, fs};
 
 use cli::dev::cluster::Cluster;
@@ -21,6 +24,7 @@ use crate::real::test_keys::TestKey;
 use crate::results::results_dir;
 use crate::screen;
 pub use connection::Signer;
+use disks::Disks;
 use limit::Limit;
 use load::Load;
 
@@ -37,7 +41,7 @@ pub struct Args {
     /// with the same client, and must sign attestations for any chain. It keeps 64 watermarks of each run
     #[arg(long, value_name = "URL")]
     pub against: Option<Signer>,
-    /// Measure only tz1 keys in files, and no failover
+    /// Measure only tz1 keys in files, and skip failover and the daily footprint
     #[arg(long)]
     pub quick: bool,
     /// How often each figure is measured. Between two times, all others are measured
@@ -46,6 +50,12 @@ pub struct Args {
     /// How often a node ends in each way [default: 20; 0 with --quick]
     #[arg(long, value_name = "N")]
     pub failovers: Option<usize>,
+    /// Measure the daily footprint over this many 6-second levels, idle and baking [default: 10; 0 with --quick]
+    #[arg(long, value_name = "N")]
+    pub footprint_levels: Option<usize>,
+    /// Give each node its own journaled ext4 file system on a loop device. Needs root
+    #[arg(long)]
+    pub ext4: bool,
     /// Before that, enroll this number of other keys
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub keys: usize,
@@ -53,7 +63,7 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub entries: u64,
     /// Instead, measure nodes in network namespaces that are this far apart, such as `0,40,120,200,300`. Needs root and HAProxy
-    #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "quick", "failovers", "keys", "entries"])]
+    #[arg(long, value_name = "MS", value_delimiter = ',', conflicts_with_all = ["against", "quick", "failovers", "footprint_levels", "ext4", "keys", "entries"])]
     pub round_trip: Vec<u64>,
     /// With a round trip above 0, lose this part of the packets in each direction
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "round_trip")]
@@ -104,7 +114,7 @@ struct Build {
     bakers: usize,
     cluster: Cluster,
     keys: Vec<PublicKey>,
-    dir: TempDir,
+    disks: Disks,
 }
 
 /// Runs the benchmark. Call it on the main thread: the kernel ends the nodes with the thread that
@@ -127,6 +137,9 @@ async fn measure(args: &Args) -> Result<(), Error> {
     }
     if !args.round_trip.is_empty() {
         return measure_distances(args).await;
+    }
+    if args.ext4 {
+        disks::isolate_mounts()?;
     }
     if let Some(signer) = &args.against {
         signer.check().await?;
@@ -160,7 +173,13 @@ async fn measure(args: &Args) -> Result<(), Error> {
         let mut builds = start(args, &[Curve::Ed25519], ("file", "deterministic")).await?;
         failovers = failover::measure(&mut builds, times).await?;
     }
-    table::print(&rows, &failovers);
+    let mut footprints = Vec::new();
+    let levels = args.footprint_levels.unwrap_or(if args.quick { 0 } else { 10 });
+    if levels > 0 {
+        screen::note("measuring the daily footprint");
+        footprints = footprint::measure(args, levels).await?;
+    }
+    table::print(&rows, &failovers, &footprints);
     Ok(())
 }
 
@@ -202,11 +221,10 @@ async fn start(
     let second = (keystore == BAKERS[0]).then_some((&own, None, BAKERS[1]));
     let mut builds = Vec::new();
     for (program, other, keystore) in [(&own, None, keystore)].into_iter().chain(second).chain(others) {
-        fs::create_dir_all(results_dir())?;
-        let dir = TempDir::with_prefix_in("bench-", results_dir())?;
+        let disks = Disks::create(args.ext4)?;
         let found = program.canonicalize();
         let plan = Plan {
-            dir: dir.path().canonicalize()?,
+            dir: disks.path().to_owned(),
             program: found.map_err(|error| format!("{}: {error}", program.display()))?,
             signer_port: 0,
             curves: curves.to_vec(),
@@ -218,7 +236,10 @@ async fn start(
         cluster.start().await?;
         let mut keys = cluster.keys().to_vec();
         match keystore {
-            SHARE => keys.push(add_shared_key(&cluster, dir.path()).await?),
+            SHARE => {
+                let password = fs::read_to_string(disks.path().join("password"))?;
+                keys.push(add_key(&cluster, TestKey::shared("consensus", password.trim())?).await?);
+            }
             _ => prepare(&cluster, args).await?,
         }
         let bakers = (1..).zip(BAKERS).find_map(|(count, name)| (name == keystore).then_some(count));
@@ -229,14 +250,13 @@ async fn start(
             node.run(&Vec::from_iter(line.split(' '))).await?;
         }
         let bakers = bakers.unwrap_or_else(|| usize::from(keystore == SHARE));
-        builds.push(Build { keys, other, keystore, bakers, cluster, dir });
+        builds.push(Build { keys, other, keystore, bakers, cluster, disks });
     }
     Ok(builds)
 }
 
-/// Gives each node its share of a new key, and enrolls that.
-async fn add_shared_key(cluster: &Cluster, dir: &Path) -> Result<PublicKey, Error> {
-    let key = TestKey::shared("consensus", fs::read_to_string(dir.join("password"))?.trim())?;
+/// Gives each node its key file or share, and enrolls the key with the default policy.
+async fn add_key(cluster: &Cluster, key: TestKey) -> Result<PublicKey, Error> {
     for node in cluster.nodes() {
         key.write(node.id(), &node.data_dir().join("keys"))?;
         node.run(&["key", "reload"]).await?;
@@ -275,16 +295,9 @@ async fn measure_keys(
     against: Option<&Signer>,
     signatures: &'static str,
 ) -> Result<Vec<Row>, Error> {
-    let dir: &Path = builds.first().ok_or("there is no build")?.dir.path();
+    let dir = builds.first().ok_or("there is no build")?.disks.node_dir(1);
     let row = |other, (keystore, signatures), curve| {
-        Ok::<_, Error>(Row {
-            other,
-            keystore,
-            signatures,
-            curve,
-            limit: Limit::new(curve, signatures == "recorded", keystore == SHARE)?,
-            loads: Default::default(),
-        })
+        Ok::<_, Error>(Row { other, keystore, signatures, curve, limit: Limit::new(curve)?, loads: Default::default() })
     };
     let mut rows = Vec::new();
     for build in builds {
@@ -299,7 +312,7 @@ async fn measure_keys(
     }
     for _ in 0..args.rounds {
         for (row, key, build) in &mut rows {
-            row.limit.measure(dir)?;
+            row.limit.measure(&dir)?;
             let (to_leader, to_follower, processes) = match build {
                 Some(Build { cluster, bakers, .. }) => {
                     let leader = cluster.leader().await?;
@@ -326,6 +339,15 @@ async fn measure_keys(
     let mut rows: Vec<Row> = rows.into_iter().map(|(row, ..)| row).collect();
     rows.sort_by_key(|row| (row.curve, row.keystore, row.other.clone()));
     Ok(rows)
+}
+
+/// Runs a system tool, and includes its output in the error if it fails.
+fn run_tool(command: &mut Command) -> Result<(), Error> {
+    let output = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{command:?} failed: {}", String::from_utf8_lossy(&output.stderr).trim()).into());
+    }
+    Ok(())
 }
 
 /// Returns the value that `percent` of the values do not exceed.

@@ -16,7 +16,7 @@ mod journal;
 mod load;
 mod machine;
 mod measure;
-mod network;
+pub(crate) mod network;
 mod power;
 mod report;
 mod runner;

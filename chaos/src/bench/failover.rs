@@ -71,14 +71,14 @@ pub(super) async fn measure(builds: &mut [Build], times: usize) -> Result<Vec<Fa
                 name,
                 way,
                 times: Vec::new(),
-                limit: Limit::new(Curve::Ed25519, false, false)?,
+                limit: Limit::new(Curve::Ed25519)?,
             });
         }
     }
     for _ in 0..times {
         for of_builds in found.chunks_mut(builds.len()) {
-            for (failover, Build { cluster, dir, .. }) in of_builds.iter_mut().zip(&mut *builds) {
-                failover.limit.measure(dir.path())?;
+            for (failover, Build { cluster, disks, .. }) in of_builds.iter_mut().zip(&mut *builds) {
+                failover.limit.measure(&disks.node_dir(1))?;
                 let key = cluster.keys().first().ok_or("there is no key")?.hash();
                 let leader = cluster.leader().await?;
                 let follower = if leader == 1 { 2 } else { 1 };

@@ -1,7 +1,9 @@
-//! The time that a signature takes at least on this machine.
+//! The lower bound for any replicated signer on this machine: one round trip, one fdatasync and one
+//! signature. Everything else, such as verification or a second commit, counts as our overhead.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::hint::black_box;
+use std::io::{Read as _, Seek as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::thread;
@@ -20,24 +22,18 @@ const BYTES: [u8; 256] = [0x51; 256];
 /// The steps without which there is no signature. All times are in milliseconds.
 pub(super) struct Limit {
     secret: SecretKey,
-    /// A recorded signature is written before it is released, so it needs a second fdatasync.
-    is_recorded: bool,
-    /// The parts of a shared key need a second round trip.
-    is_shared: bool,
     fdatasync: Vec<f64>,
     round_trip: Vec<f64>,
-    sign_and_verify: Vec<f64>,
+    sign: Vec<f64>,
 }
 
 impl Limit {
-    pub(super) fn new(curve: Curve, is_recorded: bool, is_shared: bool) -> Result<Self, Error> {
+    pub(super) fn new(curve: Curve) -> Result<Self, Error> {
         Ok(Self {
             secret: SecretKey::generate(curve)?,
-            is_recorded,
-            is_shared,
             fdatasync: Vec::new(),
             round_trip: Vec::new(),
-            sign_and_verify: Vec::new(),
+            sign: Vec::new(),
         })
     }
 
@@ -48,11 +44,7 @@ impl Limit {
 
     /// Returns the time of all steps together.
     pub(super) fn total(&self) -> f64 {
-        let writes = if self.is_recorded { 2.0 } else { 1.0 };
-        let trips = if self.is_shared { 2.0 } else { 1.0 };
-        let [round_trip, sign_and_verify] =
-            [&self.round_trip, &self.sign_and_verify].map(|times| percentile(times, 50));
-        writes * self.fdatasync() + trips * round_trip + sign_and_verify
+        percentile(&self.round_trip, 50) + self.fdatasync() + percentile(&self.sign, 50)
     }
 
     /// Measures all steps once more.
@@ -61,33 +53,29 @@ impl Limit {
         self.round_trip.extend(round_trips()?);
         for _ in 0..SAMPLES {
             let start = Instant::now();
-            let signature = self.secret.sign(&BYTES);
-            self.secret.public_key().verify(&BYTES, &signature)?;
-            self.sign_and_verify.push(milliseconds(start));
+            black_box(self.secret.sign(black_box(&BYTES)));
+            self.sign.push(milliseconds(start));
         }
         Ok(())
     }
 }
 
-/// Measures an fdatasync after a small append. Three threads write, as three nodes do.
+/// Measures a small write and its fdatasync. The file's blocks are written in advance, because growing
+/// a file also commits the file system's journal, which a signer can avoid.
 fn fdatasync(dir: &Path) -> Result<Vec<f64>, Error> {
-    let write = |writer: usize| {
-        let mut file = File::create(dir.join(format!("append{writer}")))?;
-        let mut times = Vec::new();
-        for _ in 0..SAMPLES {
-            let start = Instant::now();
-            file.write_all(&BYTES)?;
-            file.sync_data()?;
-            times.push(milliseconds(start));
-        }
-        std::io::Result::Ok(times)
-    };
-    let written = thread::scope(|scope| {
-        let writers = [0, 1, 2].map(|writer| scope.spawn(move || write(writer)));
-        writers.map(|writer| writer.join().unwrap_or_else(|_| Ok(Vec::new())))
-    });
-    let written: Vec<_> = written.into_iter().collect::<Result<_, _>>()?;
-    Ok(written.concat())
+    let mut file = File::create(dir.join("fdatasync"))?;
+    file.write_all(&BYTES.repeat(SAMPLES))?;
+    file.sync_all()?;
+    file.rewind()?;
+
+    let mut times = Vec::new();
+    for _ in 0..SAMPLES {
+        let start = Instant::now();
+        file.write_all(&BYTES)?;
+        file.sync_data()?;
+        times.push(milliseconds(start));
+    }
+    Ok(times)
 }
 
 /// Measures a round trip between two threads through a TCP connection.

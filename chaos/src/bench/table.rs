@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::failover::Failover;
+use super::footprint::Footprint;
 use super::{OTHER, Row, percentile};
 use crate::real::distance::Times;
 use crate::screen;
@@ -34,7 +35,7 @@ pub(super) fn distance(round_trip: u64, times: &Times, other: &str) -> String {
 }
 
 /// Prints everything to standard output.
-pub(super) fn print(rows: &[Row], failovers: &[Failover]) {
+pub(super) fn print(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) {
     screen::line(HEAD);
     for row in rows {
         let [leader, follower, few, many] = &row.loads;
@@ -70,7 +71,17 @@ pub(super) fn print(rows: &[Row], failovers: &[Failover]) {
             failover.other.as_deref().unwrap_or_default()
         ));
     }
-    screen::line(&json(rows, failovers).to_string());
+    for footprint in footprints {
+        screen::line(&format!(
+            "per day, {}: disk writes per node {}, cluster traffic {:.0} MB, wake-ups per node {:.1} million {}",
+            footprint.activity,
+            footprint.disk_mb.map_or_else(|| "unknown".to_owned(), |megabytes| format!("{megabytes:.0} MB")),
+            footprint.traffic_mb,
+            footprint.wake_ups / 1e6,
+            footprint.other.as_deref().unwrap_or_default()
+        ));
+    }
+    screen::line(&json(rows, failovers, footprints).to_string());
 }
 
 /// Compares a row of the program to measure with those of others for the same kind of key.
@@ -97,7 +108,7 @@ fn ratios<'a>(own: &'a Row, rows: &'a [Row]) -> impl Iterator<Item = String> + '
     })
 }
 
-fn json(rows: &[Row], failovers: &[Failover]) -> serde_json::Value {
+fn json(rows: &[Row], failovers: &[Failover], footprints: &[Footprint]) -> serde_json::Value {
     let rows = rows.iter().map(|row| {
         let loads = row.loads.iter().zip(["leader", "follower", "connections_16", "connections_64"]);
         let loads = loads.map(|(load, name)| {
@@ -128,5 +139,5 @@ fn json(rows: &[Row], failovers: &[Failover]) -> serde_json::Value {
             "limit_ms": failover.limit(),
         })
     });
-    json!({ "keys": rows.collect::<Vec<_>>(), "failovers": failovers.collect::<Vec<_>>() })
+    json!({ "keys": rows.collect::<Vec<_>>(), "failovers": failovers.collect::<Vec<_>>(), "per_day": footprints })
 }

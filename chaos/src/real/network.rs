@@ -246,7 +246,7 @@ fn device(namespace: &File) -> io::Result<Iface> {
 
 /// Creates a network namespace. It has a name only until it is open, so that nothing remains of an
 /// interrupted run.
-fn namespace() -> Result<File, ScenarioError> {
+pub(crate) fn namespace() -> Result<File, ScenarioError> {
     let name = format!("quorate-{}", std::process::id());
     let ip = |action| {
         let output = Command::new("ip")

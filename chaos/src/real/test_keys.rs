@@ -98,7 +98,8 @@ impl TestKeys {
 }
 
 impl TestKey {
-    fn whole(curve: Curve, release: state::SignatureMode, password: &str) -> Result<Self, SharingError> {
+    /// Creates a key that every node stores in a file.
+    pub(crate) fn whole(curve: Curve, release: state::SignatureMode, password: &str) -> Result<Self, SharingError> {
         let secret = SecretKey::generate(curve)?;
         Ok(Self {
             public_key: secret.public_key().clone(),
