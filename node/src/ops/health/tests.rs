@@ -133,7 +133,7 @@ async fn probe(facts: Facts) -> Probe {
     let facts = Arc::new(Mutex::new(facts));
     let shared = Arc::clone(&facts);
     let source: Source = Arc::new(move || shared.lock().unwrap().clone());
-    let monitor = Monitor::start(source, &Times::default(), crate::cluster::Ticker::start());
+    let monitor = Monitor::start(source, &Times::default(), Ticker::start());
     let metrics = Arc::new(Metrics::default());
     let ops = Ops::new(monitor.clone(), Arc::clone(&metrics), None);
     let (stop, stopped) = watch::channel(false);
