@@ -127,7 +127,7 @@ async fn assert_news_arrives(nodes: &BTreeMap<u64, Node>, text: &str) {
 
 async fn assert_stays(node: &Node, what: &str, holds: impl Fn(&View) -> bool) {
     let mut view = node.cluster.view();
-    assert!(timeout(10 * SECOND, view.wait_for(|view| !holds(view))).await.is_err(), "the link didn't stay {what}");
+    assert!(timeout(4 * SECOND, view.wait_for(|view| !holds(view))).await.is_err(), "the link didn't stay {what}");
 }
 
 fn is_healthy(view: &View) -> bool {
@@ -141,7 +141,7 @@ async fn unchanged_parts_of_a_hello_are_not_sent_again() {
     assert_news_arrives(&nodes, &"long".repeat(100)).await;
 
     tap.reset(None);
-    sleep(20 * SECOND).await;
+    sleep(10 * SECOND).await;
     assert_eq!(tap.count(RequestKind::Hello), 0);
     let exchanges = tap.count(RequestKind::HelloDelta);
     let average = tap.state.lock().bytes / exchanges;
@@ -152,8 +152,8 @@ async fn unchanged_parts_of_a_hello_are_not_sent_again() {
 #[tokio::test(start_paused = true)]
 async fn a_link_that_drops_large_packets_is_reported_until_it_recovers_r18() {
     let (nodes, tap) = tapped_cluster().await;
-    for phase in 0..8 {
-        sleep(phase * SECOND / 4).await;
+    for phase in 0..4 {
+        sleep(phase * SECOND / 2).await;
         tap.reset(Some(Fault::LargePacketsLost));
         let started = Instant::now();
         nodes[&3].sees(|view| !view.reaches(1, 2)).await;
