@@ -8,7 +8,7 @@ use checker::history::Event;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use node::keys::share::Share;
-use node::keys::{Keyring, SignError, Signer};
+use node::keys::{Keyring, KeystoreProblems, SignError, Signer};
 use parking_lot::Mutex;
 use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::{Curve, PublicKey, PublicKeyHash, Signature};
@@ -148,7 +148,7 @@ impl Hsm {
         Arc::new(Keyring::of(pair(Curve::P256, 2).map(|pair| self.token(process, pair))))
     }
 
-    fn token(self: &Arc<Self>, process: &Arc<ProcessRun>, pair: Arc<Pair>) -> Arc<dyn Signer> {
+    fn token(self: &Arc<Self>, process: &Arc<ProcessRun>, pair: Arc<Pair>) -> Arc<dyn node::keys::Keystore> {
         Arc::new(Token { hsm: Arc::clone(self), process: Arc::clone(process), pair })
     }
 
@@ -217,11 +217,32 @@ impl Hsm {
 }
 
 /// One key of a machine, as one process uses it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Token {
     hsm: Arc<Hsm>,
     process: Arc<ProcessRun>,
     pair: Arc<Pair>,
+}
+
+impl node::keys::Keystore for Token {
+    fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
+        if self.public_key().hash() != *key {
+            return Err(KeystoreProblems::default());
+        }
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn is_deterministic(&self) -> bool {
+        !self.pair.signs_randomly_in_hsm() || !self.hsm.has_in_hsm(&self.pair.public().hash())
+    }
+
+    fn public_keys(&self) -> Vec<PublicKey> {
+        vec![self.public_key().clone()]
+    }
+
+    fn name(&self) -> String {
+        "a simulated token".to_owned()
+    }
 }
 
 impl Signer for Token {
@@ -248,10 +269,6 @@ impl Signer for Token {
             permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
         }
         .boxed()
-    }
-
-    fn deterministic(&self) -> bool {
-        !self.pair.signs_randomly_in_hsm() || !self.hsm.has_in_hsm(&self.pair.public().hash())
     }
 
     fn public_key(&self) -> &PublicKey {

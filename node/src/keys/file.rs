@@ -80,10 +80,6 @@ impl Signer for FileSigner {
         })
     }
 
-    fn deterministic(&self) -> bool {
-        true
-    }
-
     fn public_key(&self) -> &PublicKey {
         self.secret.public_key()
     }

@@ -8,7 +8,7 @@
 //!
 //! # To add a kind of keystore
 //!
-//! 1. Write a file like `token.rs`, which implements `Signer` and `Keystore`. `Signer::deterministic` must return
+//! 1. Write a file like `token.rs`, which implements `Signer` and `Keystore`. `is_deterministic` must return
 //!    `false`, unless every node always makes the same signature. A signer must give up after `sign_timeout`. While it
 //!    cannot sign, `Keystore::signer` must return an error, so that another node becomes the leader.
 //! 2. Add its settings to `Table` in `node/src/config/keystore/mod.rs` and to `deploy/node.toml`. Add a variant to
@@ -22,6 +22,7 @@ pub mod device;
 mod error;
 pub mod file;
 pub mod file_lock;
+mod file_store;
 mod keyring;
 pub mod password;
 pub mod pin;
@@ -39,7 +40,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{self, Receiver};
 
 use futures_util::future::BoxFuture;
 use raft_store::replica::{Grant, Permit, Released, Signed};
@@ -62,10 +63,6 @@ pub trait Signer: Send + Sync {
     /// Signs the message that the permit owns, likewise.
     fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>>;
 
-    /// Returns whether every node always makes the same signature of a message. A key with
-    /// `deterministic` signatures needs this.
-    fn deterministic(&self) -> bool;
-
     /// Returns the public key.
     fn public_key(&self) -> &PublicKey;
 }
@@ -73,13 +70,17 @@ pub trait Signer: Send + Sync {
 /// Signers by public key hash.
 type Signers = BTreeMap<PublicKeyHash, Arc<dyn Signer>>;
 
-/// A keystore that opens in the background, and again after an error.
+/// A source of secret keys. The provided methods suit a keystore that is always ready.
 pub trait Keystore: Send + Sync {
     /// Returns the signer of a key, or why there may be none.
     ///
     /// # Errors
     /// Returns what [`Self::problems`] does.
     fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems>;
+
+    /// Returns whether this keystore produces one signature per message, identical on every node.
+    /// Only such a signature can be released without recording it first.
+    fn is_deterministic(&self) -> bool;
 
     /// Returns the shares of a key, the newest last.
     fn shares(&self, _key: &PublicKeyHash) -> Vec<Arc<Share>> {
@@ -90,14 +91,22 @@ pub trait Keystore: Send + Sync {
     fn public_keys(&self) -> Vec<PublicKey>;
 
     /// Returns which keys cannot sign, and why.
-    fn problems(&self) -> KeystoreProblems;
+    fn problems(&self) -> KeystoreProblems {
+        KeystoreProblems::default()
+    }
 
     /// Allows to try a rejected PIN once more, at the next [`Self::refresh`], or a device that has failed.
-    fn try_again(&self) -> Result<(), String>;
+    fn try_again(&self) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Opens the keystore again to find new keys. The receiver gets a value when that has succeeded
     /// or failed.
-    fn refresh(&self) -> Receiver<()>;
+    fn refresh(&self) -> Receiver<()> {
+        let (done, receiver) = mpsc::channel();
+        done.send(()).ok();
+        receiver
+    }
 
     /// Returns how long the keystore takes to sign.
     fn timing(&self) -> KeystoreTiming {

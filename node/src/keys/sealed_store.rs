@@ -85,6 +85,11 @@ impl Keystore for SealedKeys {
         opened.shares.get(key).cloned().unwrap_or_default()
     }
 
+    /// The token only unseals the keys, which then sign in memory.
+    fn is_deterministic(&self) -> bool {
+        true
+    }
+
     fn public_keys(&self) -> Vec<PublicKey> {
         let opened = self.opened.borrow();
         let whole = opened.signers.values().map(|signer| signer.public_key());

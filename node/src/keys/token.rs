@@ -82,6 +82,11 @@ impl Keystore for TokenKeys {
         }
     }
 
+    /// Many tokens sign with random numbers, and a new firmware may start to.
+    fn is_deterministic(&self) -> bool {
+        false
+    }
+
     fn public_keys(&self) -> Vec<PublicKey> {
         let status = self.module.status();
         status.borrow().keys.values().cloned().collect()
@@ -141,11 +146,6 @@ impl Signer for TokenSigner {
             released.map_err(|_wrong| wrong_signature(&module, key))
         }
         .boxed()
-    }
-
-    /// Many tokens sign with random numbers, and a new firmware may start to.
-    fn deterministic(&self) -> bool {
-        false
     }
 
     fn public_key(&self) -> &PublicKey {

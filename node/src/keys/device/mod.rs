@@ -113,6 +113,10 @@ impl Keystore for DeviceKeys {
         }
     }
 
+    fn is_deterministic(&self) -> bool {
+        false
+    }
+
     fn public_keys(&self) -> Vec<PublicKey> {
         let state = self.device.state.borrow();
         state.keys.keys().filter_map(|key| state.ready(key)).cloned().collect()
@@ -400,10 +404,6 @@ impl Signer for DeviceSigner {
 
     fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
         self.clone().sign_permit(permit).boxed()
-    }
-
-    fn deterministic(&self) -> bool {
-        false
     }
 
     fn public_key(&self) -> &PublicKey {

@@ -6,8 +6,8 @@ use tezos::PublicKeyHash;
 
 use super::Keyring;
 use crate::config::{KeystoreConfig, Times};
-use crate::keys::SignError;
 use crate::keys::device::{Attempt, DeviceKeys, Wire};
+use crate::keys::{Keystore as _, SignError};
 
 impl Keyring {
     /// Creates a keyring with this device only. Needs a tokio runtime.
@@ -35,8 +35,8 @@ impl Keyring {
     pub(crate) fn votes_only(&self) -> bool {
         self.config.is_empty()
             && self.devices().next().is_none()
-            && self.files.read().is_empty()
-            && self.shares.read().is_empty()
+            && self.stores.get().is_none_or(Vec::is_empty)
+            && self.files.public_keys().is_empty()
     }
 
     /// Returns the keys in devices, each with the message that it has failed although it is ready.
@@ -60,7 +60,7 @@ impl Keyring {
     }
 
     pub(super) fn unused_devices(&self) -> impl Iterator<Item = String> {
-        let keys = self.device_keys().into_keys().filter(|key| self.files.read().contains_key(key));
+        let keys = self.device_keys().into_keys().filter(|key| self.files.signer(key).is_ok());
         keys.map(|key| {
             format!(
                 "a key file has {key} too, so its device is not asked; move that file and a copy of its password to an \

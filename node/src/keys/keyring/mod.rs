@@ -1,7 +1,6 @@
 //! All secret keys of this node.
 
 mod devices;
-mod files;
 mod shares;
 
 use std::collections::BTreeMap;
@@ -14,14 +13,13 @@ use rules::state::{SignatureMode, State};
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::watch;
 
-use self::files::Opened;
 use super::device::DeviceKeys;
+use super::file_store::FileKeystore;
 use super::pin::PinSource;
 use super::sealed_store::SealedKeys;
-use super::share::Shares;
 use super::shared_keys::SharedKeys;
 use super::token::{TokenKeys, token_config};
-use super::{KeyStatus, Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer, Signers};
+use super::{KeyStatus, Keystore, KeystoreProblems, KeystoreTiming, SignError, Signer};
 use crate::config::{Config, KeystoreConfig};
 use crate::exit::{Exit, ExitError};
 pub use shares::no_bakers;
@@ -30,21 +28,17 @@ pub use shares::no_bakers;
 #[derive(Default)]
 pub struct Keyring {
     config: Vec<KeystoreConfig>,
-    /// The keys from key files.
-    files: RwLock<Signers>,
-    /// The shares beside them.
-    shares: RwLock<Shares>,
+    files: FileKeystore,
     /// `bakers` of this node's configuration.
     bakers: Vec<PublicKey>,
     /// Where [`Self::records`] are stored.
     home: Option<Config>,
     records: RwLock<SharedKeys>,
     remembering: Mutex<()>,
-    opened: Mutex<Opened>,
     /// The id of this node, once it is in a cluster.
     node: OnceLock<u64>,
     /// The other keystores. Empty until [`Self::start`].
-    stores: OnceLock<Vec<Box<dyn Keystore>>>,
+    stores: OnceLock<Vec<Arc<dyn Keystore>>>,
     devices: OnceLock<Vec<DeviceKeys>>,
     changes: watch::Sender<()>,
 }
@@ -66,22 +60,13 @@ impl Keyring {
 
     /// Does what [`Self::load`] does, but also returns the keyring if some files cannot be opened.
     pub fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
-        let mut known = Opened::default();
-        let (signers, shares, opened) = known.open(config);
-        let keyring = Self {
-            config: config.to_vec(),
-            files: RwLock::new(signers),
-            shares: RwLock::new(shares),
-            opened: Mutex::new(known),
-            ..Self::default()
-        };
-        (keyring, opened)
+        let (files, opened) = FileKeystore::open(config);
+        (Self { config: config.to_vec(), files, ..Self::default() }, opened)
     }
 
-    /// Creates a keyring with these signers only.
-    pub fn of(signers: impl IntoIterator<Item = Arc<dyn Signer>>) -> Self {
-        let signers = signers.into_iter().map(|key| (key.public_key().hash(), key));
-        Self { files: RwLock::new(signers.collect()), ..Self::default() }
+    /// Creates a keyring with these keystores only.
+    pub fn of(stores: impl IntoIterator<Item = Arc<dyn Keystore>>) -> Self {
+        Self { stores: OnceLock::from(Vec::from_iter(stores)), ..Self::default() }
     }
 
     /// Starts the keystores that open in the background. Does nothing the second time. Needs a
@@ -89,7 +74,7 @@ impl Keyring {
     pub fn start(&self, data_dir: &Path, sign_timeout: Duration) {
         self.start_devices();
         self.stores.get_or_init(|| {
-            let mut stores: Vec<Box<dyn Keystore>> = Vec::new();
+            let mut stores: Vec<Arc<dyn Keystore>> = Vec::new();
             for config in &self.config {
                 let (dir, token) = match config {
                     KeystoreConfig::File { .. } | KeystoreConfig::Signer(_) => continue,
@@ -100,8 +85,8 @@ impl Keyring {
                 let pins = Arc::new(PinSource::new(token.pin.clone(), data_dir));
                 let changes = self.changes.clone();
                 stores.push(match dir {
-                    None => Box::new(TokenKeys::start(config, pins, changes)),
-                    Some(dir) => Box::new(SealedKeys::start(dir, config, pins, changes)),
+                    None => Arc::new(TokenKeys::start(config, pins, changes)),
+                    Some(dir) => Arc::new(SealedKeys::start(dir, config, pins, changes)),
                 });
             }
             stores
@@ -120,16 +105,7 @@ impl Keyring {
     /// Returns all errors of key files. Then nothing has changed.
     pub fn reload(&self, retry_pins: bool, timeout: Duration) -> Result<KeystoreProblems, ExitError> {
         if !self.config.is_empty() {
-            let mut known = self.opened.lock();
-            let (files, shares, opened) = known.open(&self.config);
-            opened?;
-            if let Some(home) = &self.home {
-                let _one_at_a_time = self.remembering.lock();
-                *self.records.write() = SharedKeys::load(home)?;
-            }
-            // First, so that a key whose file has given way to a share is never missing.
-            *self.shares.write() = shares;
-            *self.files.write() = files;
+            self.files.reload(&self.config, || self.reload_records())?;
         }
         // All before the first refresh: if two keystores share a token, the second must not try the
         // PIN again that the token has just rejected.
@@ -160,7 +136,7 @@ impl Keyring {
 
     /// Checks that a start could open the files, and changes no key.
     pub fn check_files(&self) -> Result<(), ExitError> {
-        self.opened.lock().open(&self.config).2
+        self.files.check(&self.config)
     }
 
     /// Returns whether this node can sign with each of these keys, as `state` has them enrolled.
@@ -168,7 +144,7 @@ impl Keyring {
     pub fn status(&self, keys: &[PublicKeyHash], state: Option<&State>) -> Vec<KeyStatus> {
         let status = |key: &PublicKeyHash| {
             let found = self.find(key);
-            let mut deterministic = found.as_ref().ok().map(|signer| signer.deterministic());
+            let mut deterministic = found.as_ref().ok().map(|(store, _)| store.is_deterministic());
             let policy = state.and_then(|state| Some(&state.keys.get(key)?.policy));
             let mut error = match policy {
                 Some(policy) => self.signer(key, policy.signatures).err(),
@@ -190,9 +166,9 @@ impl Keyring {
     /// **Invariant:** this is the only way to a signer, so a keystore that makes different
     /// signatures never signs with a key that is set to `deterministic` ones.
     pub fn signer(&self, key: &PublicKeyHash, mode: SignatureMode) -> Result<Arc<dyn Signer>, SignError> {
-        let signer = self.find(key)?;
+        let (store, signer) = self.find(key)?;
         match mode {
-            SignatureMode::Deterministic if !signer.deterministic() => Err(SignError::new(format!(
+            SignatureMode::Deterministic if !store.is_deterministic() => Err(SignError::new(format!(
                 "{key} is set to `deterministic` signatures, but the keystore of this node cannot repeat \
                      a signature; run `quorate key edit {key} --signatures recorded`"
             ))),
@@ -200,14 +176,11 @@ impl Keyring {
         }
     }
 
-    fn find(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, SignError> {
-        if let Some(signer) = self.files.read().get(key) {
-            return Ok(Arc::clone(signer));
-        }
+    fn find(&self, key: &PublicKeyHash) -> Result<(&dyn Keystore, Arc<dyn Signer>), SignError> {
         let mut problems = KeystoreProblems::default();
         for store in self.stores() {
             match store.signer(key) {
-                Ok(signer) => return Ok(signer),
+                Ok(signer) => return Ok((store, signer)),
                 Err(other) => problems.extend(other),
             }
         }
@@ -222,12 +195,7 @@ impl Keyring {
 
     /// Returns the public keys that this node can sign with now, alone or with other nodes.
     pub fn public_keys(&self) -> Vec<PublicKey> {
-        let files = self.files.read();
-        let files = files.values().map(|signer| signer.public_key().clone());
-        let shares = self.shares.read();
-        let shared = shares.values().flatten().map(|share| share.sharing().public_key().clone());
-        let others = self.stores().flat_map(|store| store.public_keys());
-        let keys = files.chain(shared).chain(others).map(|key| (key.hash(), key));
+        let keys = self.stores().flat_map(Keystore::public_keys).map(|key| (key.hash(), key));
         let unique: BTreeMap<PublicKeyHash, PublicKey> = keys.collect();
         unique.into_values().collect()
     }
@@ -243,8 +211,11 @@ impl Keyring {
         self.stores().map(Keystore::timing).fold(KeystoreTiming::default(), KeystoreTiming::merge)
     }
 
+    /// Returns the keystores in lookup order: a key file takes precedence over an HSM or a device.
     fn stores(&self) -> impl Iterator<Item = &dyn Keystore> {
+        let files: &dyn Keystore = &self.files;
         let devices = self.devices().map(|device| -> &dyn Keystore { device });
-        self.stores.get().into_iter().flatten().map(|store| &**store).chain(devices)
+        let tokens = self.stores.get().into_iter().flatten().map(|store| -> &dyn Keystore { &**store });
+        std::iter::once(files).chain(tokens).chain(devices)
     }
 }

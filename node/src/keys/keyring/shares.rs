@@ -13,7 +13,7 @@ use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 use super::Keyring;
 use crate::config::{Config, KeystoreConfig};
 use crate::exit::ExitError;
-use crate::keys::share::{self, Holding, Holdings, Share};
+use crate::keys::share::{Holding, Holdings, Share};
 use crate::keys::shared_keys::SharedKeys;
 use crate::keys::{SignError, share_file};
 
@@ -41,6 +41,14 @@ impl Keyring {
     pub fn with_records(self, config: &Config) -> Result<Self, ExitError> {
         *self.records.write() = SharedKeys::load(config)?;
         Ok(Self { home: Some(config.clone()), ..self.with_bakers(config.signer.bakers.clone()) })
+    }
+
+    pub(super) fn reload_records(&self) -> Result<(), ExitError> {
+        if let Some(home) = &self.home {
+            let _one_at_a_time = self.remembering.lock();
+            *self.records.write() = SharedKeys::load(home)?;
+        }
+        Ok(())
     }
 
     /// Returns what this node remembers of shared keys.
@@ -89,7 +97,7 @@ impl Keyring {
     #[must_use]
     pub fn with_shares(self, shares: impl IntoIterator<Item = Arc<Share>>) -> Self {
         for one in shares {
-            share::add(&mut self.shares.write(), one);
+            self.files.add_share(one);
         }
         self
     }
@@ -212,9 +220,7 @@ impl Keyring {
     }
 
     fn all_shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
-        let mut shares = self.shares.read().get(key).cloned().unwrap_or_default();
-        shares.extend(self.stores().flat_map(|store| store.shares(key)));
-        shares
+        self.stores().flat_map(|store| store.shares(key)).collect()
     }
 }
 

@@ -79,7 +79,7 @@ fn one_directory_can_have_keys_on_all_curves() {
     for key in &public_keys {
         let signer = keyring.signer(&key.hash(), SignatureMode::Deterministic).unwrap();
         assert_eq!(signer.public_key(), key);
-        assert!(signer.deterministic());
+        assert_eq!(keyring.status(&[key.hash()], None)[0].deterministic, Some(true));
     }
     public_keys.sort_by_key(PublicKey::hash);
     assert_eq!(keyring.public_keys(), public_keys);

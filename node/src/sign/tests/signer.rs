@@ -11,10 +11,10 @@ use p256::elliptic_curve::point::AffineCoordinates as _;
 use p256::{FieldBytes, NonZeroScalar, ProjectivePoint, Scalar};
 use parking_lot::Mutex;
 use raft_store::replica::{Grant, Permit, Released, Signed};
-use tezos::{Curve, Digest, PublicKey, SecretKey, Signature};
+use tezos::{Curve, Digest, PublicKey, PublicKeyHash, SecretKey, Signature};
 use tokio::sync::Semaphore;
 
-use crate::keys::{SignError, Signer};
+use crate::keys::{Keystore, KeystoreProblems, SignError, Signer};
 
 /// A signer for tests. Clones are the same signer.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ impl TestSigner {
     }
 
     /// Returns this signer for a keyring.
-    pub(crate) fn shared(&self) -> Arc<dyn Signer> {
+    pub(crate) fn shared(&self) -> Arc<dyn Keystore> {
         Arc::new(self.clone())
     }
 
@@ -110,6 +110,27 @@ impl Inner {
     }
 }
 
+impl Keystore for TestSigner {
+    fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
+        if self.public_key().hash() != *key {
+            return Err(KeystoreProblems::default());
+        }
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn is_deterministic(&self) -> bool {
+        matches!(self.0.secret, Secret::Deterministic(_))
+    }
+
+    fn public_keys(&self) -> Vec<PublicKey> {
+        vec![self.public_key().clone()]
+    }
+
+    fn name(&self) -> String {
+        "a test signer".to_owned()
+    }
+}
+
 impl Signer for TestSigner {
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
         let inner = Arc::clone(&self.0);
@@ -130,10 +151,6 @@ impl Signer for TestSigner {
             };
             permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
         })
-    }
-
-    fn deterministic(&self) -> bool {
-        matches!(self.0.secret, Secret::Deterministic(_))
     }
 
     fn public_key(&self) -> &PublicKey {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::cluster::tests::simulation::{self, Hops, lock};
 use crate::config::Limits;
-use crate::keys::{Keyring, Signer};
+use crate::keys::{Keyring, Keystore};
 use crate::metrics::Metrics;
 use crate::request::SignerRequest;
 use crate::request::reply::Reply;
@@ -40,12 +40,16 @@ pub(crate) struct Node {
 
 impl World {
     /// Starts `count` nodes, each with the same `signers`, and waits for a leader.
-    pub(crate) async fn start(count: u64, signers: &[Arc<dyn Signer>]) -> Self {
+    pub(crate) async fn start(count: u64, signers: &[Arc<dyn Keystore>]) -> Self {
         Self::start_with(count, &Limits::default(), |_node| signers.to_vec()).await
     }
 
     /// Starts `count` nodes, each with the signers that `signers` returns.
-    pub(crate) async fn start_with(count: u64, limits: &Limits, signers: impl Fn(u64) -> Vec<Arc<dyn Signer>>) -> Self {
+    pub(crate) async fn start_with(
+        count: u64,
+        limits: &Limits,
+        signers: impl Fn(u64) -> Vec<Arc<dyn Keystore>>,
+    ) -> Self {
         Self::with_keyrings(count, limits, |node| Keyring::of(signers(node))).await
     }
 
@@ -63,7 +67,7 @@ impl World {
     }
 
     /// Cuts the power of all nodes, starts them again with `signers`, and waits for a leader.
-    pub(crate) async fn cut_power(&mut self, signers: &[Arc<dyn Signer>]) {
+    pub(crate) async fn cut_power(&mut self, signers: &[Arc<dyn Keystore>]) {
         for node in self.nodes.values() {
             node.disk.power_cut(0);
             node.node.process.end();

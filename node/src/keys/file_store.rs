@@ -1,11 +1,14 @@
-//! Opens the key files and shares of all keystores. Each takes 20 ms, so only new and changed ones are decrypted.
+//! The keystore of password-protected key files and shares.
+//!
+//! Decrypting a file takes 20 ms, so a reload decrypts only new and changed ones.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use tezos::Digest;
+use parking_lot::{Mutex, RwLock};
+use tezos::{Digest, PublicKey, PublicKeyHash};
 use zeroize::Zeroizing;
 
 use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
@@ -14,18 +17,90 @@ use crate::keys::error::{check_name, join};
 use crate::keys::file::{self, FileSigner};
 use crate::keys::password::Password;
 use crate::keys::share::{self, Share, Shares};
-use crate::keys::{Signer, Signers, sealed, share_file};
+use crate::keys::{Keystore, KeystoreProblems, Signer, Signers, sealed, share_file};
+
+/// The keys and shares of all key directories.
+#[derive(Default)]
+pub(super) struct FileKeystore {
+    /// Behind one lock, so that a key is never missing while a share replaces its file.
+    secrets: RwLock<Secrets>,
+    opened: Mutex<Opened>,
+}
+
+#[derive(Default)]
+struct Secrets {
+    signers: Signers,
+    shares: Shares,
+}
+
+impl FileKeystore {
+    /// Opens as many files as possible, and reports the others.
+    pub(super) fn open(config: &[KeystoreConfig]) -> (Self, Result<(), ExitError>) {
+        let mut opened = Opened::default();
+        let (secrets, result) = opened.open(config);
+        (Self { secrets: RwLock::new(secrets), opened: Mutex::new(opened) }, result)
+    }
+
+    /// Reads the files again. The keys change only if every file opens and `before_swap` succeeds.
+    pub(super) fn reload(
+        &self,
+        config: &[KeystoreConfig],
+        before_swap: impl FnOnce() -> Result<(), ExitError>,
+    ) -> Result<(), ExitError> {
+        let mut opened = self.opened.lock();
+        let (secrets, result) = opened.open(config);
+        result?;
+
+        before_swap()?;
+        *self.secrets.write() = secrets;
+        Ok(())
+    }
+
+    /// Checks that every file opens, without changing the keys in use.
+    pub(super) fn check(&self, config: &[KeystoreConfig]) -> Result<(), ExitError> {
+        self.opened.lock().open(config).1
+    }
+
+    pub(super) fn add_share(&self, share: Arc<Share>) {
+        share::add(&mut self.secrets.write().shares, share);
+    }
+}
+
+impl Keystore for FileKeystore {
+    fn signer(&self, key: &PublicKeyHash) -> Result<Arc<dyn Signer>, KeystoreProblems> {
+        self.secrets.read().signers.get(key).cloned().ok_or_else(KeystoreProblems::default)
+    }
+
+    fn is_deterministic(&self) -> bool {
+        true
+    }
+
+    fn shares(&self, key: &PublicKeyHash) -> Vec<Arc<Share>> {
+        self.secrets.read().shares.get(key).cloned().unwrap_or_default()
+    }
+
+    fn public_keys(&self) -> Vec<PublicKey> {
+        let secrets = self.secrets.read();
+        let full_keys = secrets.signers.values().map(|signer| signer.public_key());
+        let threshold_keys = secrets.shares.values().flatten().map(|share| share.sharing().public_key());
+        full_keys.chain(threshold_keys).cloned().collect()
+    }
+
+    fn name(&self) -> String {
+        "the key files".to_owned()
+    }
+}
 
 /// The secrets of the last time, by a hash of their file's content and its password.
 #[derive(Default)]
-pub(super) struct Opened {
+struct Opened {
     signers: BTreeMap<Digest, Arc<dyn Signer>>,
     shares: BTreeMap<Digest, Arc<Share>>,
 }
 
 impl Opened {
     /// Opens all key files, and checks the configuration of the other keystores.
-    pub(super) fn open(&mut self, config: &[KeystoreConfig]) -> (Signers, Shares, Result<(), ExitError>) {
+    fn open(&mut self, config: &[KeystoreConfig]) -> (Secrets, Result<(), ExitError>) {
         let (mut signers, mut shares, mut errors) = (Signers::new(), Shares::new(), Vec::new());
         // The secret of a file that is gone leaves the memory with this.
         let before = std::mem::take(self);
@@ -43,7 +118,7 @@ impl Opened {
             };
             errors.extend(opened.err());
         }
-        (signers, shares, join(&errors))
+        (Secrets { signers, shares }, join(&errors))
     }
 
     fn open_keys(
