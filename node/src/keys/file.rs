@@ -1,27 +1,20 @@
 //! Secret keys in files: one line in octez's `encrypted:` format, named `<hash>.key`.
-//!
-//! All curves sign deterministically here: Ed25519 and BLS by definition, ECDSA by RFC 6979 with a
-//! low s.
 
 use std::io;
 use std::mem::ManuallyDrop;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::Once;
 
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use raft_store::disk;
-use raft_store::replica::{Grant, Permit, Released, Signed};
 use tezos::printed::shell;
 use tezos::typed::trim;
-use tezos::{Curve, DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey};
-use tokio::task::spawn_blocking;
+use tezos::{DecryptError, EncryptedSecretKey, PublicKey, PublicKeyHash, SecretKey};
 use zeroize::Zeroizing;
 
+use super::SignError;
 use super::error::damaged;
 use super::password::{Password, check_access, read_private};
-use super::{SignError, Signer};
 use crate::exit::{Exit, ExitError};
 use crate::input;
 
@@ -30,60 +23,6 @@ const FILE_BYTES_MAX: usize = 1_024;
 
 /// The extension of key files. Other files in the directory are ignored.
 pub(super) const EXTENSION: &str = "key";
-
-/// A decrypted secret key. Its memory is cleared on drop.
-pub(super) struct FileSigner {
-    secret: Arc<SecretKey>,
-}
-
-impl FileSigner {
-    /// Creates a signer for a decrypted secret key, and locks its memory.
-    pub(super) fn new(secret: SecretKey) -> Self {
-        lock_memory(&secret);
-        Self { secret: Arc::new(secret) }
-    }
-
-    /// Signs on this thread, which takes less time than a switch to another one. BLS takes a
-    /// millisecond, which would delay the heartbeats of this thread.
-    fn run<T: Send + 'static>(
-        &self,
-        sign: impl FnOnce() -> Result<T, SignError> + Send + 'static,
-    ) -> BoxFuture<'static, Result<T, SignError>> {
-        match self.public_key().curve() {
-            Curve::Ed25519 | Curve::Secp256k1 | Curve::P256 => async { sign() }.boxed(),
-            Curve::Bls12_381 => spawn_blocking(sign)
-                .map(|ended| ended.unwrap_or_else(|_panic| Err(SignError::new("the signing thread ended"))))
-                .boxed(),
-        }
-    }
-}
-
-impl Signer for FileSigner {
-    fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
-        let secret = Arc::clone(&self.secret);
-        self.run(move || {
-            let signature = secret.sign(grant.message());
-            let signed = grant.into_signed(signature);
-            signed.map_err(|_wrong| SignError::wrong_signature())
-        })
-    }
-
-    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
-        let secret = Arc::clone(&self.secret);
-        self.run(move || {
-            let signature = match permit.is_possession() {
-                true => secret.prove_possession(permit.message()).ok_or_else(no_possession)?,
-                false => secret.sign(permit.message()),
-            };
-            let released = permit.into_released(signature);
-            released.map_err(|_wrong| SignError::wrong_signature())
-        })
-    }
-
-    fn public_key(&self) -> &PublicKey {
-        self.secret.public_key()
-    }
-}
 
 /// Decrypts the secret in the file at `path`.
 pub(super) fn decrypt(
@@ -193,6 +132,8 @@ pub(super) fn lock_memory(secret: &SecretKey) {
 
 #[cfg(test)]
 mod tests {
+    use tezos::Curve;
+
     use super::*;
 
     /// Returns the locked memory of this process in kB.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
 
 use parking_lot::{Mutex, RwLock};
 use tezos::{Digest, PublicKey, PublicKeyHash};
@@ -14,10 +15,10 @@ use zeroize::Zeroizing;
 use crate::config::{KeystoreConfig, PasswordSource, TokenSource};
 use crate::exit::{Exit, ExitError};
 use crate::keys::error::{check_name, join};
-use crate::keys::file::{self, FileSigner};
+use crate::keys::memory::MemorySigner;
 use crate::keys::password::Password;
 use crate::keys::share::{self, Share, Shares};
-use crate::keys::{Keystore, KeystoreProblems, Signer, Signers, sealed, share_file};
+use crate::keys::{Keystore, KeystoreProblems, Signer, Signers, file, sealed, share_file};
 
 /// The keys and shares of all key directories.
 #[derive(Default)]
@@ -134,13 +135,8 @@ impl Opened {
             return Ok(());
         }
         let password = password.read()?;
-        let mut open = |path: &Path| {
-            let encrypted = file::read(path)?;
-            let mark = mark(&encrypted, &password);
-            let signer = match before.signers.get(&mark) {
-                Some(known) => Arc::clone(known),
-                None => Arc::new(FileSigner::new(file::decrypt(path, &encrypted, &password)?)),
-            };
+        let opened = map_in_parallel(&files, |path| before.open_key(path, &password));
+        let mut add = |path: &Path, (mark, signer): (Digest, Arc<dyn Signer>)| {
             self.signers.insert(mark, Arc::clone(&signer));
             let key = signer.public_key().hash();
             check_name(path, &key)?;
@@ -148,7 +144,21 @@ impl Opened {
                 |_| ExitError::new(Exit::Config, format!("{key} is in two key directories; remove {}", path.display()));
             all.insert(key, signer).map(twice).map_or(Ok(()), Err)
         };
-        join(&Vec::from_iter(files.iter().filter_map(|path| open(path).err())))
+        let errors = files.iter().zip(opened).filter_map(|(path, key)| key.and_then(|key| add(path, key)).err());
+        join(&Vec::from_iter(errors))
+    }
+
+    /// Decrypts a key file, unless it is already open.
+    fn open_key(&self, path: &Path, password: &Password) -> Result<(Digest, Arc<dyn Signer>), ExitError> {
+        let encrypted = file::read(path)?;
+        let mark = mark(&encrypted, password);
+        if let Some(signer) = self.signers.get(&mark) {
+            return Ok((mark, Arc::clone(signer)));
+        }
+
+        let signer = MemorySigner::new(file::decrypt(path, &encrypted, password)?)
+            .map_err(|error| ExitError::new(Exit::Failed, format!("cannot open {}: {error}", path.display())))?;
+        Ok((mark, Arc::new(signer)))
     }
 
     fn open_shares(
@@ -170,6 +180,24 @@ impl Opened {
         }
         Ok(())
     }
+}
+
+/// Maps `items` on all cores, and keeps their order.
+fn map_in_parallel<T: Sync, U: Send>(items: &[T], map: impl Fn(&T) -> U + Sync) -> Vec<U> {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let map_chunk = |chunk: &[T]| Vec::from_iter(chunk.iter().map(&map));
+
+    thread::scope(|scope| {
+        let chunks = items.chunks(items.len().div_ceil(cores).max(1));
+        let workers = Vec::from_iter(
+            chunks.map(|chunk| (chunk, thread::Builder::new().spawn_scoped(scope, move || map_chunk(chunk)))),
+        );
+        let results = workers.into_iter().flat_map(|(chunk, worker)| match worker {
+            Ok(worker) => worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            Err(_thread_limit) => map_chunk(chunk),
+        });
+        results.collect()
+    })
 }
 
 fn mark(content: &impl std::fmt::Debug, password: &Password) -> Digest {

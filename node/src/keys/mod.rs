@@ -24,6 +24,7 @@ pub mod file;
 pub mod file_lock;
 mod file_store;
 mod keyring;
+pub(crate) mod memory;
 pub mod password;
 pub mod pin;
 pub mod sealed;
@@ -56,7 +57,7 @@ pub use timing::KeystoreTiming;
 
 /// A secret key.
 pub trait Signer: Send + Sync {
-    /// Signs the message that the grant owns, and verifies the signature with the enrolled key. An
+    /// Signs the message that the grant owns, and checks the signature against the enrolled key. An
     /// error uses up the grant too.
     fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>>;
 

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
-use super::file::FileSigner;
+use super::memory::MemorySigner;
 use super::sealed::{self, Sealed};
 use super::share::{self, Share, Shares};
 use super::share_file::{self, Locked, ShareFile};
@@ -247,13 +247,16 @@ impl Opener {
 }
 
 /// Opens one file. The outer error is that of the token, the inner one that of the file.
-async fn open_file(token: &Ceremony, path: &Path) -> Result<Result<FileSigner, String>, HsmError> {
+async fn open_file(token: &Ceremony, path: &Path) -> Result<Result<MemorySigner, String>, HsmError> {
     let sealed = match run_blocking(|| Sealed::read(path)) {
         Ok(sealed) => sealed,
         Err(error) => return Ok(Err(error.to_string())),
     };
     match sealed.unseal(token).await {
-        Ok(secret) => Ok(Ok(FileSigner::new(secret))),
+        Ok(secret) => {
+            let signer = run_blocking(|| MemorySigner::new(secret));
+            Ok(signer.map_err(|error| format!("cannot open {}: {error}", path.display())))
+        }
         Err(error) if error.kind == HsmErrorKind::Unusable => {
             let what = format!("cannot open {}: {}", path.display(), error.what);
             Ok(Err(what))

@@ -191,6 +191,25 @@ impl Grant {
         }
     }
 
+    /// Attaches a signature that was computed twice, from separate copies of `signer`'s secret key.
+    ///
+    /// This replaces verification only for keys in this process's memory. A signature from an HSM,
+    /// a device or other nodes must go through [`Self::into_signed`] (R29).
+    ///
+    /// # Errors
+    /// Returns an error if the signatures differ or `signer` is not the enrolled key.
+    pub fn into_compared(self, signer: &PublicKey, signatures: [Signature; 2]) -> Result<Signed, SignatureError> {
+        let [signature, second] = signatures;
+        // A mismatch stays out of the audit log: a faulty signature and the correct one can
+        // together reveal the secret key.
+        if *signer != self.key || signature != second {
+            return Err(SignatureError { key: self.key.hash() });
+        }
+
+        self.audit(&signature);
+        Ok(Signed { grant: self, signature })
+    }
+
     fn audit(&self, signature: &Signature) {
         self.ticket.auditor().emit(|| AuditEvent::Signed { key: self.key.hash(), bytes: self.message(), signature });
     }

@@ -10,7 +10,7 @@ use crate::{Curve, Digest, ParseError, Signature, base58};
 
 /// A secret key. The same message always gets the same signature.
 ///
-/// **Invariant:** it is wiped when dropped and cannot be cloned. Only [`SecretKey::reveal`] and
+/// **Invariant:** it is wiped when dropped and is not `Clone`. Only [`SecretKey::reveal`] and
 /// [`SecretKey::to_raw`] return the secret; `Debug` does not show it, and it cannot be serialized.
 pub struct SecretKey {
     // Boxed, so that moving the key leaves no copies on the stack.
@@ -116,6 +116,14 @@ impl SecretKey {
         };
         let public = PublicKey::from_raw(curve, &raw)?;
         Ok(Self { secret, public })
+    }
+
+    /// Copies the secret into separate memory and derives its public key again.
+    ///
+    /// # Errors
+    /// Returns an error if memory corruption has made the secret invalid.
+    pub fn duplicate(&self) -> Result<Self, ParseError> {
+        Self::from_raw(self.public.curve(), self.to_raw().as_slice())
     }
 
     /// Returns the public key.

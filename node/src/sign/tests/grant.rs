@@ -5,6 +5,8 @@ use raft_store::replica::{CommitError, Grant, Permit, Released, Signed};
 use tezos::{Level, LevelRound, OperationName, Round, SecretKey};
 
 use super::*;
+use crate::keys::memory::MemorySigner;
+use crate::keys::{SignError, Signer as _};
 
 fn soon() -> Instant {
     world::within_s(5)
@@ -275,4 +277,26 @@ async fn a_request_waits_until_the_new_leader_can_commit() {
     });
     let (decision, _, _) = select_all(asked).await;
     assert!(matches!(decision, Ok(GrantDecision::Grant(_))), "{decision:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_in_memory_signs_only_if_both_copies_match_the_enrolled_key() {
+    for curve in [Curve::Ed25519, Curve::P256] {
+        let (world, secret) = start(1, curve, SignatureMode::Deterministic).await;
+        let replica = world.nodes[&1].path.replica();
+        let key = secret.public_key().clone();
+        let message = attestation(10, 1);
+
+        let signer = MemorySigner::new(secret).unwrap();
+        let signed = signer.sign(grant(replica, &key, message.clone()).await).await.unwrap();
+        assert!(key.verify(&message, release(replica, signed).await.signature()).is_ok());
+
+        let corrupted = signer.with_copy(SecretKey::generate(curve).unwrap());
+        let other_key = MemorySigner::new(SecretKey::generate(curve).unwrap()).unwrap();
+        for signer in [corrupted, other_key] {
+            let result = signer.sign(grant(replica, &key, message.clone()).await).await;
+            assert_eq!(result.unwrap_err(), SignError::wrong_signature());
+        }
+        assert_eq!(replica.outstanding(), None);
+    }
 }

@@ -1,0 +1,110 @@
+//! Signs with a secret key in this process's memory, from a key file or a sealed file.
+//!
+//! All curves sign deterministically here: Ed25519 and BLS by definition, ECDSA by RFC 6979 with a
+//! low s. So a consensus message is signed with two copies of the key, and the results are compared.
+//! That is faster than verification, and also catches a fault in the nonce, which would produce a
+//! second *valid* signature.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, try_join};
+use raft_store::replica::{Grant, Permit, Released, Signed};
+use tezos::{Curve, PublicKey, SecretKey};
+use tokio::task::spawn_blocking;
+
+use super::file::{lock_memory, no_possession};
+use super::{SignError, Signer};
+
+/// Signed when a key is opened. It is not a Tezos message, and its signature is discarded.
+const SELF_TEST_MESSAGE: &[u8] = b"Quorate key self-test";
+
+/// Two copies of a decrypted secret key. Their memory is locked, and cleared on drop.
+pub(crate) struct MemorySigner {
+    secret: Arc<SecretKey>,
+    copy: Arc<SecretKey>,
+}
+
+impl MemorySigner {
+    /// Copies the key and verifies a signature of each copy. This blocks for a few milliseconds.
+    pub(crate) fn new(secret: SecretKey) -> Result<Self, SignError> {
+        let failed = || SignError::new("the key failed its self-test; check this machine's memory");
+        let copy = secret.duplicate().map_err(|_invalid| failed())?;
+        lock_memory(&secret);
+        lock_memory(&copy);
+
+        let signature = secret.sign(SELF_TEST_MESSAGE);
+        if signature != copy.sign(SELF_TEST_MESSAGE)
+            || secret.public_key().verify(SELF_TEST_MESSAGE, &signature).is_err()
+        {
+            return Err(failed());
+        }
+        Ok(Self { secret: Arc::new(secret), copy: Arc::new(copy) })
+    }
+
+    /// Simulates memory corruption after the self-test.
+    #[cfg(test)]
+    pub(crate) fn with_copy(self, copy: SecretKey) -> Self {
+        Self { copy: Arc::new(copy), ..self }
+    }
+}
+
+impl Signer for MemorySigner {
+    fn sign(&self, grant: Grant) -> BoxFuture<'static, Result<Signed, SignError>> {
+        let public_key = self.public_key().clone();
+        let [first, second] = [&self.secret, &self.copy].map(|secret| {
+            let secret = Arc::clone(secret);
+            let message = grant.message().to_vec();
+            move || secret.sign(&message)
+        });
+
+        // The threads share the grant, so that it stays outstanding for as long as the key is in
+        // use, even if the request is canceled.
+        let grant = Arc::new(grant);
+        let [first, second] = [first, second].map(|sign| {
+            let grant = Arc::clone(&grant);
+            compute(public_key.curve(), move || {
+                let signature = sign();
+                drop(grant);
+                Ok(signature)
+            })
+        });
+
+        async move {
+            let signatures = try_join(first, second).await?;
+            let grant = Arc::into_inner(grant).ok_or_else(|| SignError::new("a signing thread is still running"))?;
+            grant.into_compared(&public_key, signatures.into()).map_err(|_mismatch| SignError::wrong_signature())
+        }
+        .boxed()
+    }
+
+    fn permit(&self, permit: Permit) -> BoxFuture<'static, Result<Released, SignError>> {
+        let secret = Arc::clone(&self.secret);
+        compute(self.public_key().curve(), move || {
+            let signature = match permit.is_possession() {
+                true => secret.prove_possession(permit.message()).ok_or_else(no_possession)?,
+                false => secret.sign(permit.message()),
+            };
+            permit.into_released(signature).map_err(|_wrong| SignError::wrong_signature())
+        })
+        .boxed()
+    }
+
+    fn public_key(&self) -> &PublicKey {
+        self.secret.public_key()
+    }
+}
+
+/// Runs `sign` on a blocking thread, so that it can't delay heartbeats. Ed25519 is the exception,
+/// because it takes less time than a thread switch.
+async fn compute<T: Send + 'static>(
+    curve: Curve,
+    sign: impl FnOnce() -> Result<T, SignError> + Send + 'static,
+) -> Result<T, SignError> {
+    match curve {
+        Curve::Ed25519 => sign(),
+        Curve::Secp256k1 | Curve::P256 | Curve::Bls12_381 => {
+            spawn_blocking(sign).await.map_err(|_panic| SignError::new("the signing thread ended"))?
+        }
+    }
+}
