@@ -19,5 +19,6 @@ pub const fn signature_mode(mode: state::SignatureMode) -> SignatureMode {
     match mode {
         state::SignatureMode::Deterministic => SignatureMode::Deterministic,
         state::SignatureMode::Recorded => SignatureMode::Recorded,
+        state::SignatureMode::Auto => SignatureMode::Auto,
     }
 }

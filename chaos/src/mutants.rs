@@ -234,7 +234,11 @@ const fn theme(mutant: Mutant) -> Theme {
         Mutant::WipedDiskAccepted | Mutant::OlderDiskAccepted | Mutant::CloneAccepted | Mutant::EndAssumed => {
             Theme::Disks
         }
-        Mutant::RecordSkipped | Mutant::SecondRecordWins => Theme::Signers,
+        Mutant::RecordSkipped
+        | Mutant::SecondRecordWins
+        | Mutant::LastEntryDecidesMode
+        | Mutant::KeystoreDecidesMode
+        | Mutant::AnyKeystoreSigns => Theme::Signers,
         Mutant::PurgeBeforeSnapshotDurable | Mutant::SnapshotWithStaleWatermark => Theme::Snapshots,
         Mutant::FirstLevelIgnored
         | Mutant::DisableAnsweredBeforeCommitted

@@ -20,8 +20,9 @@ pub use grant::{
 };
 use outstanding::{Outstanding, Ticket};
 pub use propose::{CommitError, Committed};
-use rules::command::{Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal};
+use rules::command::{AUTO_FORMAT, Action, Advance, ApplyOutcome, OperatorCommand, PermitRequest, Refusal};
 use rules::policy::{AllowedConsensus, AllowedOther};
+use rules::state::SignatureMode;
 use tokio::time::Instant;
 
 use crate::audit::Auditor;
@@ -66,10 +67,28 @@ impl Replica {
     /// # Errors
     /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
     pub async fn advance(&self, allowed: AllowedConsensus, deadline: Instant) -> Result<GrantDecision, CommitError> {
+        self.advance_proposing(allowed, SignatureMode::Recorded, deadline).await
+    }
+
+    /// Like [`Self::advance`], but proposes a mode for an automatic key. The grant may have the other
+    /// mode, because an earlier entry for the same message takes precedence.
+    ///
+    /// # Errors
+    /// Returns an error if the entry is not known to be committed. Nothing may be signed then.
+    pub async fn advance_proposing(
+        &self,
+        allowed: AllowedConsensus,
+        mode: SignatureMode,
+        deadline: Instant,
+    ) -> Result<GrantDecision, CommitError> {
+        // A node that can't read an entry shuts down, so the format must be agreed before it is used.
+        let skips_record = mode == SignatureMode::Deterministic && self.state().format >= AUTO_FORMAT;
+        let decides_locally = rules::mutant::active(rules::mutant::Mutant::KeystoreDecidesMode);
         let ticket = self.ticket();
         let action = || {
             let advance = Advance::new(allowed.key(), allowed.consensus());
             match allowed.baker().filter(|_| self.state().tells_bakers_apart(&advance.key)) {
+                baker if skips_record && !decides_locally => Action::AdvanceDeterministic { baker, advance },
                 Some(baker) => Action::AdvanceFor { baker, advance },
                 None => Action::Advance(advance),
             }
@@ -78,6 +97,12 @@ impl Replica {
         // The second authorized key, or the format for it, was committed just before this entry.
         if committed.outcome == ApplyOutcome::Refused(Refusal::NotAuthenticated) {
             committed = Box::pin(self.commit(action(), deadline)).await?;
+        }
+        if skips_record
+            && decides_locally
+            && let ApplyOutcome::Granted { signatures, .. } = &mut committed.outcome
+        {
+            *signatures = mode;
         }
         grant::decide(allowed, ticket, committed)
     }
@@ -109,7 +134,7 @@ impl Replica {
         grant::decide_other(allowed, ticket, committed)
     }
 
-    /// Releases a signature. If the key has [recorded](rules::state::SignatureMode::Recorded)
+    /// Releases a signature. If the key has [recorded](SignatureMode::Recorded)
     /// signatures, this first commits it, and returns the one that was recorded first.
     ///
     /// # Errors

@@ -55,6 +55,12 @@ mutants! {
     RecordSkipped = "record skipped",
     /// Replace the recorded signature by a later one.
     SecondRecordWins = "second record wins",
+    /// Let a retry change the mode of a message that was already granted.
+    LastEntryDecidesMode = "auto: last entry decides",
+    /// Skip the record whenever the leader's own keystore is deterministic.
+    KeystoreDecidesMode = "auto: local keystore decides",
+    /// Let an HSM sign a grant that won't be recorded.
+    AnyKeystoreSigns = "auto: any keystore signs",
     /// Grant another message at the high watermark.
     TwoDigestsForOneLevelRound = "two digests for one level and round",
     /// Purge the log before the snapshot and the state are synced.

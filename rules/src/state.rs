@@ -146,6 +146,8 @@ pub enum SignatureMode {
     /// Once the signature itself is committed. The first one wins.
     #[serde(alias = "after_record", alias = "after-record")]
     Recorded,
+    /// The leader chooses one of the other modes for each level and round. Since format 4.
+    Auto,
 }
 
 /// The chains that a key may sign on, each with the first level that it may sign.
@@ -185,6 +187,12 @@ pub enum WatermarkState {
         digest: Digest,
         /// The recorded signature, if there is one.
         signature: Option<Signature>,
+    },
+    /// One message of an [automatic](SignatureMode::Auto) key, whose signature is released without
+    /// a record. Such a key's `Granted` messages are always recorded. Since format 4.
+    GrantedDeterministic {
+        /// The digest of the whole message.
+        digest: Digest,
     },
 }
 
@@ -285,6 +293,7 @@ impl HighWatermark {
     pub const fn granted(&self) -> (Option<Digest>, Option<&Signature>) {
         match &self.state {
             WatermarkState::Closed => (None, None),
+            WatermarkState::GrantedDeterministic { digest } => (Some(*digest), None),
             WatermarkState::Granted { digest, signature } => (Some(*digest), signature.as_ref()),
         }
     }

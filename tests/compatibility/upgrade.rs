@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
 use cli::dev::config::Plan;
 use rustix::process::Signal;
@@ -12,7 +12,7 @@ use tezos::{Curve, Kind};
 use super::builds::{release_build, rolling_upgrade_builds};
 use crate::cluster::replace_nodes::bake;
 use crate::keys::two_bakers::{Baker, shows};
-use crate::support::world::{PATIENCE, World, level_round, more, plan, quorate};
+use crate::support::world::{PATIENCE, World, attestation, level_round, more, plan, quorate};
 
 #[tokio::test]
 #[ignore = "needs earlier releases"]
@@ -48,6 +48,63 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
     assert!(b.ask(Kind::Preattestation, (2, 1), 1).await.conflict().contains("waits for baker"));
 }
 
+#[tokio::test]
+#[ignore = "needs earlier releases"]
+async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
+    let earlier = release_build("9c812f83");
+    let mut world = World::create(Plan { program: earlier.clone(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await;
+    let signed = Arc::<AtomicUsize>::default();
+    let stop = Arc::<AtomicBool>::default();
+    let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
+    let baker = tokio::spawn(bake(world.client(&[1, 2, 3]), seen, Arc::clone(&signed), Arc::clone(&stop)));
+
+    for program in [Path::new(quorate()), &earlier] {
+        for id in 1..=3 {
+            restart(&mut world, id, program).await;
+            more(&signed, 20).await;
+        }
+        shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    }
+    stop.store(true, Ordering::Relaxed);
+    baker.await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
+async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
+    let plan = Plan { program: release_build("9c812f83"), ..plan(&[Curve::Ed25519]) };
+    let mut world = World::create(plan, |_node| {}).await;
+    let key = world.key(Curve::Ed25519);
+    let hash = key.hash().to_string();
+    let edit = ["key", "edit", &hash, "--signatures", "auto", "--yes"];
+    for id in [1, 2] {
+        restart(&mut world, id, Path::new(quorate())).await;
+    }
+    let (succeeded, output) = world.said(1, &edit).await;
+    assert!(!succeeded && output.contains("newer than 0.7.0"), "{output}");
+
+    restart(&mut world, 3, Path::new(quorate())).await;
+    world.quorate(3, &edit).await;
+    shows(&world, 1, "/nodes", r#""log_format":4"#).await;
+
+    // Signatures are recorded until the leader has heard about every keystore.
+    let level = AtomicU32::new(1);
+    let unrecorded = wait_for("a signature without a record", PATIENCE, || async {
+        let at = level_round(level.fetch_add(1, Ordering::Relaxed), 0);
+        world.insist(&[1], &key, &attestation(&key, at, 0)).await.signature();
+        let list = world.quorate(world.leader().await, &["key", "list", "--json"]).await;
+        let json: serde_json::Value = serde_json::from_str(&list).unwrap();
+        let enrolled = &json["keys"][0]["enrolled"];
+        assert_eq!(enrolled["signatures"], "recorded");
+        assert_eq!(enrolled["auto_signatures"], true);
+        match enrolled["watermarks"][0].get("signature") {
+            Some(serde_json::Value::Null) => Ok(()),
+            _ => Err(list),
+        }
+    });
+    unrecorded.await.unwrap();
+}
+
 async fn upgrade(earlier: &Path, leader_first: bool) {
     let curves = [Curve::Ed25519, Curve::P256];
     let plan = Plan { program: earlier.to_owned(), ..plan(&curves) };
@@ -78,7 +135,7 @@ async fn upgrade(earlier: &Path, leader_first: bool) {
         let status = status.await.unwrap();
         assert_eq!(status.contains("different versions"), differs && count < 3, "{status}");
     }
-    shows(&world, 1, "/nodes", &format!(r#""log_format":{}"#, rules::command::FORMAT)).await;
+    shows(&world, 1, "/nodes", &format!(r#""log_format":{}"#, rules::command::BAKERS_FORMAT)).await;
     more(&signed, 20).await;
     stop.store(true, Ordering::Relaxed);
     for baker in bakers {

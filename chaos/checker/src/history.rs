@@ -36,6 +36,8 @@ pub enum SignatureMode {
     Deterministic,
     /// After the signature itself is committed.
     Recorded,
+    /// Either of these, chosen for each message.
+    Auto,
 }
 
 /// The ID of a log entry.

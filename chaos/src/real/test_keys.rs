@@ -159,6 +159,7 @@ impl TestKey {
             signatures: match self.release {
                 state::SignatureMode::Deterministic => SignatureMode::Deterministic,
                 state::SignatureMode::Recorded => SignatureMode::Recorded,
+                state::SignatureMode::Auto => SignatureMode::Auto,
             },
             first_levels: vec![(CHAIN.to_string(), i64::from(FIRST_LEVEL))],
             closed: Vec::new(),
@@ -170,6 +171,7 @@ impl TestKey {
         match self.release {
             state::SignatureMode::Deterministic => "deterministic",
             state::SignatureMode::Recorded => "recorded",
+            state::SignatureMode::Auto => "auto",
         }
     }
 }

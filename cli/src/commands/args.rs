@@ -114,9 +114,9 @@ pub(super) struct PolicyArgs {
     /// octez-signer's file `authorized_keys`. Each key in it counts as an `--authorized-key`
     #[arg(long, value_name = "FILE", value_parser = authorized_keys)]
     pub(super) authorized_keys_file: Option<Box<[PublicKey]>>,
-    /// `recorded`: commit each signature before releasing it (default; required for keys in an
-    /// HSM). `deterministic`: skip that; only if every node has the key in a key file or a sealed
-    /// file. That is the default for a shared key
+    /// `recorded`: commit each signature before releasing it. `deterministic`: skip that; only if
+    /// every node has the key in a key file or a sealed file (default for a shared key). `auto`:
+    /// skip it whenever the keystores allow (default for other new keys)
     #[arg(long, alias = "release", value_parser = variant::<SignatureMode>)]
     pub(super) signatures: Option<SignatureMode>,
 }

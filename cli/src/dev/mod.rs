@@ -89,7 +89,7 @@ async fn run_cluster(args: &DevArgs) -> Result<(), ExitError> {
             true => Curve::ALL.to_vec(),
             false => args.keys.clone(),
         },
-        signatures: "recorded",
+        signatures: "auto",
         tokens: if args.hsm { vec![1, 2, 3] } else { Vec::new() },
         settings: "",
     };

@@ -48,6 +48,7 @@ fn settings(policy: &Policy) -> [(&'static str, String); 7] {
     let signatures = match policy.signatures {
         SignatureMode::Deterministic => "deterministic",
         SignatureMode::Recorded => "recorded",
+        SignatureMode::Auto => "auto",
     };
     let chains = match &policy.chains {
         Chains::Any { first_level } => format!("any, from level {first_level}"),

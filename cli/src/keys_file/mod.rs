@@ -22,6 +22,8 @@ pub struct DeclaredKey {
     pub enabled: bool,
     /// The key and its policy.
     pub enrollment: Enrollment,
+    /// Whether the file sets `signatures`. If not, the mode depends on the cluster.
+    pub names_signature_mode: bool,
 }
 
 #[derive(Deserialize)]
@@ -76,13 +78,14 @@ pub fn enrollment(public_key: PublicKey, chains: Chains, policy: Edit) -> Enroll
     Enrollment { generation: 0, public_key, policy: policy.of_new_key(chains), imports: Vec::new() }
 }
 
-/// Fills in the settings whose defaults differ for a threshold key.
-pub(crate) fn add_threshold_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyReports) {
+/// Fills in the settings whose defaults depend on the cluster, or differ for a threshold key.
+pub(crate) fn add_defaults(policy: &mut Edit, key: PublicKeyHash, reports: &KeyReports) {
     if reports.is_shared(key) {
         policy.role.get_or_insert(KeyRole::Consensus);
         policy.signatures.get_or_insert(SignatureMode::Deterministic);
         policy.authorized_keys.get_or_insert_with(|| reports.bakers_of(key).to_vec());
     }
+    policy.signatures.get_or_insert_with(|| reports.default_signature_mode(key));
 }
 
 fn check(raw: RawKey) -> Result<DeclaredKey, String> {
@@ -112,5 +115,9 @@ fn check(raw: RawKey) -> Result<DeclaredKey, String> {
         chains: None,
         authorized_keys: raw.authorized_keys,
     };
-    Ok(DeclaredKey { enabled: raw.enabled.unwrap_or(true), enrollment: enrollment(raw.public_key, chains, policy) })
+    Ok(DeclaredKey {
+        names_signature_mode: raw.signatures.is_some(),
+        enabled: raw.enabled.unwrap_or(true),
+        enrollment: enrollment(raw.public_key, chains, policy),
+    })
 }

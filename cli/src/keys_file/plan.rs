@@ -80,8 +80,12 @@ pub(super) fn apply(state: &mut State, command: &OperatorCommand) -> Option<Refu
 }
 
 fn steps(now: &KeyReports, declared: &DeclaredKey) -> Vec<Step> {
-    let enrollment = &declared.enrollment;
+    let mut enrollment = declared.enrollment.clone();
     let key = enrollment.public_key.hash();
+    if !declared.names_signature_mode {
+        enrollment.policy.signatures = now.default_signature_mode(key);
+    }
+
     let Some(enrolled) = now.enrolled(key) else {
         // Enrolling enables, so a disabled key is not enrolled.
         let step = declared.enabled.then(|| Step::enroll(enrollment.clone()));

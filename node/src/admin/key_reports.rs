@@ -11,6 +11,7 @@ const ACTIVE_S: u64 = 3600;
 
 pub(super) fn of(admin: &Admin) -> KeyReports {
     let loaded: BTreeMap<_, _> = admin.keyring.public_keys().into_iter().map(|key| (key.hash(), key)).collect();
+    let auto_signatures_available = admin.cluster.supports_format(rules::command::AUTO_FORMAT);
     let now_s = leader_clock(&admin.cluster.view().borrow()).as_secs();
     let state = admin.cluster.replica().map(|replica| replica.state());
     let mut keys = loaded.clone();
@@ -30,6 +31,7 @@ pub(super) fn of(admin: &Admin) -> KeyReports {
     });
     KeyReports {
         keys: reports.collect(),
+        auto_signatures_available,
         bakers: admin.config.signer.bakers.clone(),
         signers: admin.config.devices().map(|device| device.address.clone()).collect(),
         applied: state.map_or(0, |state| state.applied().map_or(0, |id| id.index)),

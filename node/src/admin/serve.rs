@@ -15,7 +15,7 @@ use axum::{Json, Router};
 use raft_store::replica::Committed;
 use raft_store::state_machine::run_blocking;
 use raft_store::types::EntryId;
-use rules::command::{ApplyOutcome, OperatorCommand};
+use rules::command::{AUTO_FORMAT, ApplyOutcome, OperatorCommand};
 use rules::member::Fingerprint;
 use rules::policy::{ProveRequest, Requester};
 use status::Status;
@@ -145,6 +145,23 @@ async fn set_address(
     Ok(Json(()))
 }
 
+/// Switches to the log format of automatic keys. This must come first, because an older node shuts
+/// down at an entry that it can't read, even one that the rules would refuse.
+async fn activate_auto_format(admin: &Admin) -> Result<(), ApiError> {
+    if admin.cluster.uses_format(AUTO_FORMAT) {
+        return Ok(());
+    }
+    if !admin.cluster.supports_format(AUTO_FORMAT) {
+        let text = "refused: `auto` signatures require a version newer than 0.7.0 on every node; upgrade and start \
+                    all nodes, or use `--signatures recorded`";
+        return Err(ApiError::new(StatusCode::CONFLICT, text.to_owned()));
+    }
+
+    let committed = admin.cluster.propose(OperatorCommand::Format { format: AUTO_FORMAT }, admin.deadline()).await?;
+    tracing::info!(format = AUTO_FORMAT, entry = %committed.entry, "the nodes use a new log format");
+    Ok(())
+}
+
 async fn propose(
     State(admin): State<Arc<Admin>>,
     Json(command): Json<OperatorCommand>,
@@ -153,6 +170,9 @@ async fn propose(
         return Err(ApiError::no_cluster());
     }
     checks::check(&admin, &command).await.map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
+    if command.sets_auto_mode() {
+        activate_auto_format(&admin).await?;
+    }
     let text = command.to_string();
     let committed = admin.cluster.propose(command, admin.deadline()).await?;
     tracing::info!(

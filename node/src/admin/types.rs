@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use rules::names::Address;
-use rules::state::{EnrolledKey, HighWatermark, Policy, WatermarkState};
+use rules::state::{EnrolledKey, HighWatermark, Policy, SignatureMode, WatermarkState};
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Digest, Kind, Level, LevelRound, PublicKey, PublicKeyHash, Round, Signature};
 
@@ -34,6 +34,9 @@ pub struct BootstrapResponse {
 /// `GET /keys`: every key that is enrolled or loaded.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeyReports {
+    /// Whether every node is known to support the `auto` signature mode.
+    #[serde(default)]
+    pub auto_signatures_available: bool,
     /// The index of the last entry that this node has applied.
     pub applied: u64,
     /// The keys, by hash.
@@ -70,16 +73,50 @@ pub struct KeyReport {
 
 /// The policy and the high watermarks of an enrolled key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(from = "KeyPolicyJson", into = "KeyPolicyJson")]
 pub struct KeyPolicyReport {
     /// Rises by one with every command about this key.
     pub generation: u64,
     /// Whether the key may sign.
     pub enabled: bool,
     /// What the key may sign.
-    #[serde(flatten)]
     pub policy: Policy,
     /// The high watermarks, by chain and kind.
     pub watermarks: Vec<WatermarkReport>,
+}
+
+/// The released field `signatures` has only two values, so an automatic key appears as `recorded`,
+/// which is safe for any keystore, with an additional flag.
+#[derive(Deserialize, Serialize)]
+struct KeyPolicyJson {
+    generation: u64,
+    enabled: bool,
+    #[serde(flatten)]
+    policy: Policy,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    auto_signatures: bool,
+    watermarks: Vec<WatermarkReport>,
+}
+
+impl From<KeyPolicyReport> for KeyPolicyJson {
+    fn from(report: KeyPolicyReport) -> Self {
+        let KeyPolicyReport { generation, enabled, mut policy, watermarks } = report;
+        let auto_signatures = policy.signatures == SignatureMode::Auto;
+        if auto_signatures {
+            policy.signatures = SignatureMode::Recorded;
+        }
+        Self { generation, enabled, policy, auto_signatures, watermarks }
+    }
+}
+
+impl From<KeyPolicyJson> for KeyPolicyReport {
+    fn from(json: KeyPolicyJson) -> Self {
+        let KeyPolicyJson { generation, enabled, mut policy, auto_signatures, watermarks } = json;
+        if auto_signatures {
+            policy.signatures = SignatureMode::Auto;
+        }
+        Self { generation, enabled, policy, watermarks }
+    }
 }
 
 /// The high watermark of a key, chain and kind.
@@ -122,6 +159,16 @@ pub struct ErrorBody {
 }
 
 impl KeyReports {
+    /// Returns the mode for a key whose operator names none. An enrolled key never enters or leaves
+    /// the automatic mode by default.
+    pub fn default_signature_mode(&self, key: PublicKeyHash) -> SignatureMode {
+        let is_automatic = match self.enrolled(key) {
+            Some(enrolled) => enrolled.policy.signatures == SignatureMode::Auto,
+            None => self.auto_signatures_available,
+        };
+        if is_automatic { SignatureMode::Auto } else { SignatureMode::Recorded }
+    }
+
     /// Returns the keys that the cluster may sign with.
     #[must_use]
     pub fn enabled(&self) -> Vec<PublicKeyHash> {

@@ -116,6 +116,7 @@ impl Gossip {
         extensions.shares = capabilities.shares;
         extensions.device_keys = capabilities.device_keys;
         extensions.trial_keys = capabilities.trial_keys;
+        extensions.deterministic_keys = capabilities.deterministic_keys;
         let keystore = self.context.keystore_timing.lock().last_signature.map(|sample| sample.duration);
         extensions.latency = Some(Latency { keystore, ..self.context.view.borrow().own_latency() });
         extensions.votes_only = capabilities.votes_only;

@@ -1,10 +1,33 @@
 //! Upgrades the log format once every voter can read a newer one.
+//!
+//! A cluster can't be downgraded to a version that doesn't read its format. So the leader adopts
+//! only the formats that 0.7.0 adopts too, and a newer one waits for a command that needs it.
 
 use raft_store::replica::Replica;
-use rules::command::{FORMAT, OperatorCommand};
+use rules::command::{BAKERS_FORMAT, OperatorCommand};
 
-use super::Context;
 use super::requests::after;
+use super::{Cluster, Context};
+
+impl Cluster {
+    pub(crate) fn uses_format(&self, format: u16) -> bool {
+        self.replica().is_some_and(|replica| replica.state().format >= format)
+    }
+
+    /// Returns whether `format` is in use, or every other member has reported that it can read it.
+    pub(crate) fn supports_format(&self, format: u16) -> bool {
+        if self.uses_format(format) {
+            return true;
+        }
+
+        let view = self.0.context.view.borrow();
+        let reads_format = |id: &u64| {
+            let hello = view.peers.get(id).and_then(|peer| peer.hello.as_ref());
+            Some(*id) == view.me || hello.is_some_and(|hello| hello.formats.contains(&format))
+        };
+        !view.members.is_empty() && view.members.keys().all(reads_format)
+    }
+}
 
 pub(super) async fn agree_on_format(context: &Context, replica: &Replica) {
     let agreed = replica.state().format;
@@ -12,14 +35,14 @@ pub(super) async fn agree_on_format(context: &Context, replica: &Replica) {
         let view = context.view.borrow();
         let formats = |id: &u64| {
             if Some(*id) == view.me {
-                return (1..=FORMAT).collect();
+                return (1..=BAKERS_FORMAT).collect();
             }
             let hello = view.peers.get(id).and_then(|peer| peer.hello.as_ref());
             hello.map(|hello| hello.formats.clone()).unwrap_or_default()
         };
         view.voters.iter().map(formats).collect()
     };
-    if let Some(format) = next_format(agreed, &voters) {
+    if let Some(format) = next_format(agreed, &voters).filter(|format| *format <= BAKERS_FORMAT) {
         let deadline = after(context.times.deadline);
         match replica.propose(OperatorCommand::Format { format }, deadline).await {
             Ok(committed) => {

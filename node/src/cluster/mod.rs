@@ -176,6 +176,17 @@ impl Cluster {
         self.0.context.capabilities.borrow().clone()
     }
 
+    /// Returns whether every other voter last reported a deterministic keystore for `key`, or none.
+    pub(crate) fn peers_are_deterministic(&self, key: &PublicKeyHash) -> bool {
+        let view = self.0.context.view.borrow();
+        view.voters.iter().filter(|id| Some(**id) != view.me).all(|id| {
+            let Some(peer) = view.peers.get(id) else { return false };
+            let cannot_sign = peer.hello.as_ref().is_some_and(|hello| hello.can_sign.get(key) == Some(&false));
+            let lacks_key = cannot_sign && !peer.extensions.device_keys.contains_key(key);
+            lacks_key || peer.extensions.deterministic_keys.contains(key)
+        })
+    }
+
     /// Returns the part of this node that has its keys, while it signs.
     pub fn key_holder(&self) -> Option<Arc<dyn KeyHolder>> {
         self.0.forward_handler.key_holder.lock().clone()

@@ -48,6 +48,7 @@ pub(crate) enum Tag {
     VotesOnly = 9,
     Latency = 10,
     TrialKeys = 11,
+    DeterministicKeys = 12,
     AcceptsDeltas = 13,
 }
 
@@ -80,6 +81,8 @@ pub(crate) struct Extensions {
     pub(crate) latency: Option<Latency>,
     /// The failed device keys that the sender would try again as the leader.
     pub(crate) trial_keys: BTreeSet<PublicKeyHash>,
+    /// The automatic keys that the sender holds in a deterministic keystore.
+    pub(crate) deterministic_keys: BTreeSet<PublicKeyHash>,
 }
 
 /// The reason why each malformed extension couldn't be decoded.
@@ -125,6 +128,9 @@ impl Extensions {
         if !self.trial_keys.is_empty() {
             put(Tag::TrialKeys, codec::encode(&self.trial_keys).ok());
         }
+        if !self.deterministic_keys.is_empty() {
+            put(Tag::DeterministicKeys, codec::encode(&self.deterministic_keys).ok());
+        }
 
         encoded
     }
@@ -144,6 +150,7 @@ impl Extensions {
             votes_only: reader.contains(Tag::VotesOnly),
             latency: reader.read(Tag::Latency, codec::decode),
             trial_keys: reader.read(Tag::TrialKeys, codec::decode).unwrap_or_default(),
+            deterministic_keys: reader.read(Tag::DeterministicKeys, codec::decode).unwrap_or_default(),
         };
         (extensions, reader.errors)
     }

@@ -50,6 +50,7 @@ fn golden_bytes() -> BTreeMap<u8, Vec<u8>> {
         (9, ""),
         (10, "019adadb16010001020001030400"),
         (11, "01b8bacab10115000000000000000000000000000000000000000000"),
+        (12, "01b8bacab10115000000000000000000000000000000000000000000"),
     ];
 
     let mut encoded = BTreeMap::from([(0, note.into()), (1, witness.into())]);
@@ -105,6 +106,7 @@ fn golden_values() -> Extensions {
             rtts: [(3, Duration::from_secs(4))].into(),
         }),
         trial_keys: [key].into(),
+        deterministic_keys: [key].into(),
     }
 }
 
@@ -169,6 +171,7 @@ fn a_malformed_extension_does_not_affect_the_others() {
         Tag::DeviceKeys,
         Tag::Latency,
         Tag::TrialKeys,
+        Tag::DeterministicKeys,
     ] {
         let mut encoded = golden_bytes();
         encoded.get_mut(&tag.into()).unwrap().pop();

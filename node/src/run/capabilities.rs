@@ -114,6 +114,9 @@ fn current(cluster: &Cluster, keyring: &Keyring, draining: bool, disk: DiskHealt
                 None => keyring.signer(hash, key.policy.signatures).is_ok(),
             };
             capabilities.can_sign.insert(*hash, can_sign);
+            if key.policy.signatures == rules::state::SignatureMode::Auto && keyring.is_deterministic(hash) {
+                capabilities.deterministic_keys.insert(*hash);
+            }
             capabilities.shares.extend(holding.map(|holding| (*hash, holding)));
         }
     }

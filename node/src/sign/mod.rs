@@ -309,7 +309,8 @@ impl SignPath {
         if shared.is_none() {
             self.check_can_sign(allowed.consensus(), context)?;
         }
-        let advance = self.forwarder.while_leading(self.replica.advance(allowed, context.deadline));
+        let mode = self.proposed_mode(&key);
+        let advance = self.forwarder.while_leading(self.replica.advance_proposing(allowed, mode, context.deadline));
         let grant = match self.metrics.time(Stage::Commit, advance).await? {
             GrantDecision::Grant(grant) => grant,
             GrantDecision::Replay(released) => {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raft_store::replica::{Permit, Released};
+use rules::mutant::{self, Mutant};
 use rules::state::SignatureMode;
 use tezos::PublicKeyHash;
 use tezos::message::ConsensusMessage;
@@ -36,10 +37,32 @@ impl SignPath {
         self.signer(mode, context).map(drop)
     }
 
+    /// Returns the mode to propose for the next message of an automatic key. Safety doesn't depend
+    /// on this choice: outdated information can only cost the message in flight.
+    pub(super) fn proposed_mode(&self, key: &PublicKeyHash) -> SignatureMode {
+        let is_deterministic = self.is_automatic(key)
+            && self.keyring.is_deterministic(key)
+            && (self.cluster.peers_are_deterministic(key) || mutant::active(Mutant::KeystoreDecidesMode));
+        if is_deterministic { SignatureMode::Deterministic } else { SignatureMode::Recorded }
+    }
+
+    fn is_automatic(&self, key: &PublicKeyHash) -> bool {
+        self.replica.state().keys.get(key).is_some_and(|key| key.policy.signatures == SignatureMode::Auto)
+    }
+
     pub(super) fn signer(&self, mode: SignatureMode, context: &RequestContext<'_>) -> Result<Arc<dyn Signer>, Failed> {
         let key = context.request.key();
         let signer = self.left_to_peer(&key).map_or_else(|| self.keyring.signer(&key, mode), Err);
-        signer.map_err(|error| self.cannot_sign(&error, context))
+        signer.map_err(|mut error| {
+            // The keyring's advice to edit the key doesn't apply to an automatic one.
+            if mode == SignatureMode::Deterministic
+                && self.is_automatic(&key)
+                && self.keyring.signer(&key, SignatureMode::Recorded).is_ok()
+            {
+                error.what = "the key moved to an HSM or a device after this message was granted".to_owned();
+            }
+            self.cannot_sign(&error, context)
+        })
     }
 
     /// Returns the failure of the device with this key, if that of another node is asked first.

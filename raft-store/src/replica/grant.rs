@@ -293,7 +293,7 @@ impl Signed {
         match self.grant.signatures {
             SignatureMode::Deterministic => None,
             SignatureMode::Recorded if mutant::active(Mutant::RecordSkipped) => None,
-            SignatureMode::Recorded => Some(Record {
+            SignatureMode::Recorded | SignatureMode::Auto => Some(Record {
                 advance: Advance::new(&self.grant.key, &self.grant.consensus),
                 signature: self.signature.clone(),
             }),

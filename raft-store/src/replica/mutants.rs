@@ -41,6 +41,7 @@ impl Replica {
             }
             Action::Advance(_)
             | Action::AdvanceFor { .. }
+            | Action::AdvanceDeterministic { .. }
             | Action::Record(_)
             | Action::Permit(_)
             | Action::Command(_) => None,

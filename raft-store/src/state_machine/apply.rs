@@ -108,9 +108,12 @@ fn check_format(proposal: &Proposal, at: LogId) -> io::Result<()> {
             "log entry {at} allows format {format}, and this version reads up to {FORMAT}; \
                  install the version of Quorate that the other nodes run"
         ))),
-        Action::Command(_) | Action::Advance(_) | Action::AdvanceFor { .. } | Action::Record(_) | Action::Permit(_) => {
-            Ok(())
-        }
+        Action::Command(_)
+        | Action::Advance(_)
+        | Action::AdvanceFor { .. }
+        | Action::AdvanceDeterministic { .. }
+        | Action::Record(_)
+        | Action::Permit(_) => Ok(()),
     }
 }
 

@@ -138,7 +138,8 @@ fn forbids_at_least(new: &HighWatermark, old: &HighWatermark) -> bool {
     }
     match (&new.state, &old.state) {
         (WatermarkState::Closed, _) => true,
-        (WatermarkState::Granted { .. }, WatermarkState::Closed) => false,
+        (WatermarkState::GrantedDeterministic { .. }, _) => new.state == old.state,
+        (WatermarkState::Granted { .. }, WatermarkState::Closed | WatermarkState::GrantedDeterministic { .. }) => false,
         (
             WatermarkState::Granted { digest, signature },
             WatermarkState::Granted { digest: old_digest, signature: old_signature },

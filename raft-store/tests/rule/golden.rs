@@ -7,7 +7,7 @@ use rules::command::{
     Action, Edit, Enrollment, FORMAT, OperatorCommand, PermitRequest, PermitSubject, Proposal, Record,
 };
 use rules::member::{Fingerprint, Member};
-use rules::state::{Chains, KeyRole, SignatureMode};
+use rules::state::{Chains, KeyRole, SignatureMode, WatermarkState};
 use tezos::{Ballot, Kind, Level, OperationName};
 
 use crate::requests::bakers::baker;
@@ -111,4 +111,21 @@ fn commands_and_outcomes_can_be_written_as_json() {
         ApplyOutcome::Refused(Refusal::BelowWatermark { requested: level_round(1, 2), watermark: level_round(3, 4) });
     let text = serde_json::to_string(&answer).unwrap();
     assert_eq!(serde_json::from_str::<ApplyOutcome>(&text).unwrap(), answer, "{text}");
+}
+
+#[test]
+fn the_bytes_of_format_4_never_change_r34() {
+    let proposal = |baker| {
+        let advance = block(level_round(1_000_000, 2), message(3));
+        codec::encode(&Proposal { at_s: 1_700_000_000, action: Action::AdvanceDeterministic { baker, advance } })
+    };
+    let encoded = [
+        proposal(None),
+        proposal(Some(baker('A').hash())),
+        codec::encode(&SignatureMode::Auto),
+        codec::encode(&WatermarkState::GrantedDeterministic { digest: message(3) }),
+    ];
+
+    let lines = encoded.map(|bytes| hex::encode(bytes.unwrap()) + "\n");
+    assert_eq!(lines.concat(), include_str!("golden-format-4.txt"));
 }

@@ -23,7 +23,7 @@ use tezos::OperationName;
 
 use crate::agreed::{install, snapshot, with};
 use crate::golden::one_of_each;
-use crate::requests::bakers::{authorize, request};
+use crate::requests::bakers::{authorize, baker, request};
 use crate::requests::lost_clusters::{ID, lost_cluster};
 use crate::requests::{CHAIN, block, enrollment, hash, level, level_round, message, signature};
 
@@ -47,6 +47,7 @@ fn accepted_actions() -> Vec<Action> {
         Action::Command(OperatorCommand::Enable { key, generation: 2 }),
         Action::Command(OperatorCommand::Edit { key, generation: 3, edit: Box::new(authorize("AB")) }),
         request("A att 6.0 X"),
+        Action::AdvanceDeterministic { baker: Some(baker('A').hash()), advance: block(level_round(7, 0), message(1)) },
         Action::Command(OperatorCommand::RaiseWatermark {
             key,
             generation: 4,

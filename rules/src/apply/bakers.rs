@@ -12,19 +12,20 @@ use tezos::{Kind, PublicKeyHash, Round};
 use super::{advance, check_policy};
 use crate::command::{Advance, ApplyOutcome, Refusal};
 use crate::mutant::{self, Mutant};
-use crate::state::{BakerRecord, EnrolledKey, State};
+use crate::state::{BakerRecord, EnrolledKey, SignatureMode, State};
 
 /// Decides whether a baker gets the signature of a consensus message.
 pub(super) fn advance_for(
     state: &mut State,
     baker: Option<PublicKeyHash>,
     request: &Advance,
+    proposed: SignatureMode,
     at_s: u64,
 ) -> Result<ApplyOutcome, Refusal> {
     let (format, tells_apart) = (state.format, state.tells_bakers_apart(&request.key));
     let key = state.keys.get_mut(&request.key).ok_or(Refusal::UnknownKey)?;
     if !tells_apart {
-        return advance(key, format, request, at_s);
+        return advance(key, format, request, proposed, at_s);
     }
     // The authorized keys may have changed since the leader has checked the request.
     let baker = baker.ok_or(Refusal::NotAuthenticated)?;
@@ -46,7 +47,7 @@ pub(super) fn advance_for(
         check_policy(key, request)?;
         return Err(Refusal::OtherBaker { level_round, is_same_round: false });
     }
-    match advance(key, format, request, at_s) {
+    match advance(key, format, request, proposed, at_s) {
         Ok(outcome) => {
             if is_new || !mutant::active(Mutant::RepeatNotNoted) {
                 key.bakers.entry((chain, baker)).or_default().given.insert(kind, level_round);

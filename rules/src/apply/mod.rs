@@ -16,7 +16,7 @@ use tezos::{ChainId, Curve, Kind, Level, LevelRound};
 
 use crate::command::{Action, Advance, ApplyOutcome, PermitRequest, PermitSubject, Proposal, Record, Refusal};
 use crate::mutant::{self, Mutant};
-use crate::state::{CHAINS_MAX, Chains, EnrolledKey, HighWatermark, State, WatermarkState};
+use crate::state::{CHAINS_MAX, Chains, EnrolledKey, HighWatermark, SignatureMode, State, WatermarkState};
 
 pub use nodes::{SIZES, apply_membership};
 
@@ -36,8 +36,13 @@ pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
         _ if proposal.format() > state.format.max(1) => {
             Err(Refusal::FormatNotAgreed { format: proposal.format(), agreed: state.format })
         }
-        Action::Advance(request) => bakers::advance_for(state, None, request, at_s),
-        Action::AdvanceFor { baker, advance } => bakers::advance_for(state, Some(*baker), advance, at_s),
+        Action::Advance(request) => bakers::advance_for(state, None, request, SignatureMode::Recorded, at_s),
+        Action::AdvanceFor { baker, advance } => {
+            bakers::advance_for(state, Some(*baker), advance, SignatureMode::Recorded, at_s)
+        }
+        Action::AdvanceDeterministic { baker, advance } => {
+            bakers::advance_for(state, *baker, advance, SignatureMode::Deterministic, at_s)
+        }
         Action::Record(record) => self::record(state, record),
         Action::Permit(request) => permit(state, request),
         Action::Command(command) => operator::apply(state, command, at_s),
@@ -46,7 +51,16 @@ pub fn apply(state: &mut State, proposal: &Proposal) -> ApplyOutcome {
 }
 
 /// Decides whether a consensus message may be signed.
-fn advance(key: &mut EnrolledKey, format: u16, request: &Advance, at_s: u64) -> Result<ApplyOutcome, Refusal> {
+///
+/// **Invariant:** for an automatic key, the first entry at a level and round fixes the mode along
+/// with the digest. Otherwise a key file could release one signature while an HSM records another.
+fn advance(
+    key: &mut EnrolledKey,
+    format: u16,
+    request: &Advance,
+    proposed: SignatureMode,
+    at_s: u64,
+) -> Result<ApplyOutcome, Refusal> {
     let Advance { chain, kind, level_round, digest, .. } = *request;
     let limit = match format {
         0 => limit_one_rise,
@@ -59,28 +73,51 @@ fn advance(key: &mut EnrolledKey, format: u16, request: &Advance, at_s: u64) -> 
         return Ok(ApplyOutcome::Replayed { digest, signature });
     }
     check_policy(key, request)?;
-    let granted = ApplyOutcome::Granted { digest, signatures: key.policy.signatures };
+
+    let policy = key.policy.signatures;
+    let granted = |state: &WatermarkState| ApplyOutcome::Granted { digest, signatures: granted_mode(policy, state) };
+    let proposed_state = match policy == SignatureMode::Auto && proposed == SignatureMode::Deterministic {
+        true => WatermarkState::GrantedDeterministic { digest },
+        false => WatermarkState::Granted { digest, signature: None },
+    };
     match watermark.map(|watermark| (level_round.cmp(&watermark.level_round), watermark)) {
         Some((Ordering::Less, watermark)) => {
             Err(Refusal::BelowWatermark { requested: level_round, watermark: watermark.level_round })
         }
         Some((Ordering::Equal, watermark)) => match &watermark.state {
             WatermarkState::Closed => Err(Refusal::Closed { level_round }),
-            WatermarkState::Granted { digest: other, .. }
+            WatermarkState::Granted { digest: other, .. } | WatermarkState::GrantedDeterministic { digest: other }
                 if *other != digest && !mutant::active(Mutant::TwoDigestsForOneLevelRound) =>
             {
                 Err(Refusal::Conflict { level_round })
             }
-            WatermarkState::Granted { .. } => Ok(granted),
+            _ if mutant::active(Mutant::LastEntryDecidesMode) => {
+                let outcome = granted(&proposed_state);
+                let watermark = HighWatermark { state: proposed_state, ..*watermark };
+                key.watermarks.insert((chain, kind), watermark);
+                Ok(outcome)
+            }
+            WatermarkState::Granted { .. } | WatermarkState::GrantedDeterministic { .. } => {
+                Ok(granted(&watermark.state))
+            }
         },
         Some((Ordering::Greater, _)) | None => {
             let raised_at_s = limit(key, request, at_s)?;
             limit_chains(key, chain)?;
-            let watermark =
-                HighWatermark { level_round, state: WatermarkState::Granted { digest, signature: None }, raised_at_s };
-            key.watermarks.insert((chain, kind), watermark);
-            Ok(granted)
+            let outcome = granted(&proposed_state);
+            key.watermarks.insert((chain, kind), HighWatermark { level_round, state: proposed_state, raised_at_s });
+            Ok(outcome)
         }
+    }
+}
+
+/// Returns the mode of a grant, which is never `Auto`.
+const fn granted_mode(policy: SignatureMode, state: &WatermarkState) -> SignatureMode {
+    match (policy, state) {
+        (SignatureMode::Deterministic, _) | (_, WatermarkState::GrantedDeterministic { .. }) => {
+            SignatureMode::Deterministic
+        }
+        (SignatureMode::Recorded | SignatureMode::Auto, _) => SignatureMode::Recorded,
     }
 }
 
@@ -120,10 +157,10 @@ fn check_last(key: &EnrolledKey, request: &Advance) -> Result<(), Refusal> {
             Err(Refusal::Overtaken { requested: level_round, watermark: watermark.level_round })
         }
         Some((Ordering::Greater, _)) | None => Err(Refusal::NeverGranted { level_round }),
-        Some((Ordering::Equal, watermark)) => match watermark.state {
-            WatermarkState::Closed => Err(Refusal::Closed { level_round }),
-            WatermarkState::Granted { digest, .. } if digest == request.digest => Ok(()),
-            WatermarkState::Granted { .. } => Err(Refusal::Conflict { level_round }),
+        Some((Ordering::Equal, watermark)) => match watermark.granted().0 {
+            None => Err(Refusal::Closed { level_round }),
+            Some(digest) if digest == request.digest => Ok(()),
+            Some(_) => Err(Refusal::Conflict { level_round }),
         },
     }
 }

@@ -18,9 +18,13 @@ pub use outcome::{ApplyOutcome, LimitedItem, Refusal};
 
 use crate::lost_cluster::LostCluster;
 use crate::member::Member;
+use crate::state::SignatureMode;
 
 /// The newest format of entries that this version reads and applies.
-pub const FORMAT: u16 = 3;
+pub const FORMAT: u16 = 4;
+
+/// The first format with [`SignatureMode::Auto`].
+pub const AUTO_FORMAT: u16 = 4;
 
 /// The first format that tells the bakers of a key apart.
 pub const BAKERS_FORMAT: u16 = 3;
@@ -59,6 +63,14 @@ pub enum Action {
     AdvanceFor {
         /// The authorized key that has signed the request.
         baker: PublicKeyHash,
+        /// The request.
+        advance: Advance,
+    },
+    /// Raise a high watermark, and propose releasing the signature without a record. The proposal
+    /// counts only for an automatic key's first entry at a level and round. Since format 4.
+    AdvanceDeterministic {
+        /// The authorized key that has signed the request, if the key has several.
+        baker: Option<PublicKeyHash>,
         /// The request.
         advance: Advance,
     },
@@ -174,8 +186,10 @@ impl Proposal {
     ///
     /// **Invariant:** this is a number, never [`FORMAT`]. After an upgrade, the nodes agree on a
     /// new format with commands of the old one.
-    pub const fn format(&self) -> u16 {
-        match self.action {
+    pub fn format(&self) -> u16 {
+        match &self.action {
+            Action::Command(command) if command.sets_auto_mode() => AUTO_FORMAT,
+            Action::AdvanceDeterministic { .. } => AUTO_FORMAT,
             Action::Advance(_)
             | Action::Record(_)
             | Action::Permit(_)
@@ -199,13 +213,21 @@ impl Action {
     /// Returns its request to raise a high watermark, if it is one.
     pub const fn advance(&self) -> Option<&Advance> {
         match self {
-            Self::Advance(advance) | Self::AdvanceFor { advance, .. } => Some(advance),
+            Self::Advance(advance) | Self::AdvanceFor { advance, .. } | Self::AdvanceDeterministic { advance, .. } => {
+                Some(advance)
+            }
             Self::Record(_) | Self::Permit(_) | Self::Command(_) => None,
         }
     }
 }
 
 impl OperatorCommand {
+    /// Returns whether the command gives a key [`SignatureMode::Auto`].
+    pub fn sets_auto_mode(&self) -> bool {
+        matches!(self, Self::Enroll(enrollment) if enrollment.policy.signatures == SignatureMode::Auto)
+            || matches!(self, Self::Edit { edit, .. } if edit.signatures == Some(SignatureMode::Auto))
+    }
+
     /// Returns the key that the command changes, if there is one.
     pub fn key(&self) -> Option<PublicKeyHash> {
         match self {

@@ -9,6 +9,7 @@
     reason = "a test fails by panicking, and a table is read from top to bottom"
 )]
 
+mod auto_mode;
 mod bakers;
 mod commands;
 mod first_levels;

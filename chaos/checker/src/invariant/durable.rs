@@ -86,7 +86,7 @@ impl<'c> Durable<'c> {
         let needed = match (advance, history.signature_mode(message.key)) {
             (None, _) | (Some(_), Some(SignatureMode::Recorded)) => Needed::Other,
             (Some(advance), Some(SignatureMode::Deterministic)) => Needed::Advance(advance),
-            (Some(advance), None) => Needed::Either(advance),
+            (Some(advance), None | Some(SignatureMode::Auto)) => Needed::Either(advance),
         };
         let follows = advance.is_none_or(|advance| self.follows(entry, &advance));
         let most = follows.then(|| self.disks_with(entry, needed, history));

@@ -118,8 +118,12 @@ pub(in crate::commands) async fn restore(
     clearance: &Clearance,
 ) -> Result<Vec<String>, ExitError> {
     let reports = node.keys().await?;
-    let enrollments = old.enrollments(first_levels.clone())?;
-    for enrollment in &enrollments {
+    let mut enrollments = old.enrollments(first_levels.clone())?;
+    for enrollment in &mut enrollments {
+        // A recovery must not wait for an upgrade or an unreachable node.
+        if enrollment.policy.signatures == SignatureMode::Auto && !reports.auto_signatures_available {
+            enrollment.policy.signatures = SignatureMode::Recorded;
+        }
         if enrollment.policy.signatures == SignatureMode::Deterministic {
             let hash = enrollment.public_key.hash();
             check_no_token_has(hash, &node.key_status(&[hash]).await?).map_err(ExitError::failed)?;

@@ -135,7 +135,7 @@ impl<'a> PendingEnrollment<'a> {
             policy.authorized_keys = Some(self.baker.authorized.clone());
         }
 
-        keys_file::add_threshold_defaults(&mut policy, key.hash, reports);
+        keys_file::add_defaults(&mut policy, key.hash, reports);
         policy
     }
 

@@ -175,7 +175,7 @@ impl Args {
                     ..Edit::default()
                 },
             };
-            keys_file::add_threshold_defaults(&mut policy, public_key.hash(), reports);
+            keys_file::add_defaults(&mut policy, public_key.hash(), reports);
             let enrolled = reports.enrolled(public_key.hash());
             let generation = enrolled.map_or(0, |enrolled| enrolled.generation);
             Enrollment {

@@ -22,6 +22,8 @@ pub struct Capabilities {
     pub device_keys: BTreeMap<PublicKeyHash, Option<Attempt>>,
     /// The failed device keys that it would try again as the leader. They count as unusable until they have signed.
     pub trial_keys: BTreeSet<PublicKeyHash>,
+    /// The automatic keys that it holds in a deterministic keystore.
+    pub deterministic_keys: BTreeSet<PublicKeyHash>,
     /// Whether it has no keystore.
     pub votes_only: bool,
     /// Whether it is shutting down.
@@ -55,6 +57,7 @@ impl Capabilities {
             shares: peer.extensions.shares.clone(),
             device_keys: peer.extensions.device_keys.clone(),
             trial_keys: peer.extensions.trial_keys.clone(),
+            deterministic_keys: peer.extensions.deterministic_keys.clone(),
             votes_only: peer.extensions.votes_only,
             draining: hello.draining,
             disk: hello.disk,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::GrantDecision;
-use rules::command::FORMAT;
+use rules::command::BAKERS_FORMAT;
 use tokio::time::timeout;
 
 use super::world::{PATIENCE, World, count_a_boot};
@@ -63,7 +63,7 @@ async fn a_copy_beside_the_original_is_not_trusted_r11() {
     // A copy without the last entries would be refused for that reason.
     let has_all = |_: &View| {
         let state = world.nodes[&3].replica().unwrap().state();
-        state.format == FORMAT && !state.keys.is_empty()
+        state.format == BAKERS_FORMAT && !state.keys.is_empty()
     };
     world.sees(3, "all entries", has_all).await;
     world.stop(3).await;

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use rules::mutant::{self, Mutant};
 use rules::state::{SignatureMode, State};
 use tezos::{PublicKey, PublicKeyHash};
 use tokio::sync::watch;
@@ -167,13 +168,21 @@ impl Keyring {
     /// signatures never signs with a key that is set to `deterministic` ones.
     pub fn signer(&self, key: &PublicKeyHash, mode: SignatureMode) -> Result<Arc<dyn Signer>, SignError> {
         let (store, signer) = self.find(key)?;
-        match mode {
-            SignatureMode::Deterministic if !store.is_deterministic() => Err(SignError::new(format!(
+        if mode == SignatureMode::Deterministic
+            && !store.is_deterministic()
+            && !mutant::active(Mutant::AnyKeystoreSigns)
+        {
+            return Err(SignError::new(format!(
                 "{key} is set to `deterministic` signatures, but the keystore of this node cannot repeat \
-                     a signature; run `quorate key edit {key} --signatures recorded`"
-            ))),
-            SignatureMode::Deterministic | SignatureMode::Recorded => Ok(signer),
+                 a signature; run `quorate key edit {key} --signatures recorded`"
+            )));
         }
+        Ok(signer)
+    }
+
+    /// Returns whether this node holds a key in a deterministic keystore, or holds a share of it.
+    pub(crate) fn is_deterministic(&self, key: &PublicKeyHash) -> bool {
+        self.find(key).map_or_else(|_| self.is_shared(key), |(store, _)| store.is_deterministic())
     }
 
     fn find(&self, key: &PublicKeyHash) -> Result<(&dyn Keystore, Arc<dyn Signer>), SignError> {
