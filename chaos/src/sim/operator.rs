@@ -99,6 +99,9 @@ impl Operator {
     /// Enrolls keys on a new cluster.
     pub async fn enroll_all(&self, keys: Vec<Enrollment>) -> Result<(), String> {
         for key in keys {
+            if key.policy.signatures == SignatureMode::Auto {
+                self.insist(OperatorCommand::Format { format: rules::command::AUTO_FORMAT }).await?;
+            }
             self.insist(OperatorCommand::Enroll(Box::new(key))).await?;
         }
         Ok(())
@@ -149,6 +152,7 @@ impl Operator {
         }
         match self.sender.dice.between(0, 9) {
             5 => self.raise(machine, &view).await,
+            2.. if view.signatures == SignatureMode::Auto => self.swap_keystores(&pair).await,
             6.. if view.signatures == SignatureMode::Deterministic => {
                 self.move_to_hsm(machine, plan, &pair, &view).await;
             }
@@ -246,6 +250,21 @@ impl Operator {
         let reply = self.sender.execute(machine, action, command).await;
         if reply != OperatorReply::Refused {
             self.sender.count("operator: raised");
+        }
+    }
+
+    /// Moves an automatic key between key files and HSMs, often enough to hit requests in flight.
+    async fn swap_keystores(&mut self, pair: &Arc<Pair>) {
+        for _ in 0..8 {
+            for host in self.sender.world.hosts() {
+                host.hsm.store(pair, self.sender.dice.chance(700));
+            }
+            sleep(self.sender.dice.millis(5, 200)).await;
+
+            for host in self.sender.world.hosts() {
+                host.hsm.store(pair, false);
+            }
+            sleep(self.sender.dice.millis(5, 500)).await;
         }
     }
 

@@ -378,7 +378,11 @@ fn keys(dice: &mut Dice, theme: Theme, features: Features) -> Vec<KeyPlan> {
         Theme::Signers => {
             keys.push(hsm_key(dice, 0));
             keys.push(hsm_key(dice, 1));
-            keys.push(moved(dice, 2));
+            let mut key = moved(dice, 2);
+            if dice.chance(500) {
+                key.signatures = SignatureMode::Auto;
+            }
+            keys.push(key);
         }
         Theme::Operators => {
             keys.push(moved(dice, 0));
