@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** `create` and `open` are separate. `open` never creates a database.
 
+mod preallocate;
 mod torn;
 mod wal;
 
@@ -19,6 +20,7 @@ use rocksdb::{
     WriteBatch,
 };
 
+use self::preallocate::Preallocator;
 use crate::database::check::Found;
 use crate::database::progress::{Job, Progress};
 use crate::database::rows::{Batch, Family, Write};
@@ -154,6 +156,7 @@ impl Connection {
     /// **Invariant:** waiters are notified in the order in which they were queued, because for
     /// openraft a later append includes all earlier ones.
     fn sync_jobs(&self, jobs: &mpsc::Receiver<(Batch, Job)>) {
+        let mut preallocator = Preallocator::default();
         while let Ok(first) = jobs.recv() {
             let (mut all, mut group) = (Batch::default(), Vec::new());
             for (Batch(writes), job) in std::iter::once(first).chain(jobs.try_iter()) {
@@ -164,7 +167,7 @@ impl Connection {
                 disk::exit_on_io_error("write", &self.path, &error);
             }
             let started = Instant::now();
-            let written = self.sync();
+            let written = preallocator.sync_and_extend(&self.path, || self.sync());
             {
                 let mut extent = self.progress.extent();
                 extent.fsync_time = started.elapsed();

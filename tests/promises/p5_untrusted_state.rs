@@ -101,7 +101,7 @@ async fn a_node_with_a_damaged_log_exits_65_and_names_the_file() {
     let log = largest_log(&directory);
     let mut bytes = fs::read(&log).unwrap();
     // The rollback guard may not cover the last 250 ms before the kill, so damage an older part.
-    let early = bytes.len() / 16;
+    let early = test_kit::wal::records(&log).len() / 16;
     *bytes.get_mut(early).unwrap() ^= 0x10;
     fs::write(&log, &bytes).unwrap();
     let said = refuses(&world, 2, 65);

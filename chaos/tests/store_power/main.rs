@@ -14,8 +14,11 @@
 
 #[path = "../../../raft-store/tests/store/archive/mod.rs"]
 mod archive;
+#[path = "../../../raft-store/tests/store/entries/mod.rs"]
+mod entries;
 mod guard;
 mod interrupted;
+mod rotation;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -37,7 +40,7 @@ use tempfile::TempDir;
 use tokio::sync::Mutex;
 
 const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
-/// What the child does: `create` or `open` a data directory, or `use` or `start-and-stop` its store.
+/// What the child does: `create` or `open` a data directory, or `use`, `rotate` or `start-and-stop` its store.
 const JOB: &str = "QUORATE_TEST_JOB";
 /// How many disks to test; the default is 5.
 const SEEDS: &str = "QUORATE_TEST_SEEDS";
@@ -77,6 +80,9 @@ async fn subprocess_main() {
     }
     if job == "start-and-stop" {
         return guard::start_and_stop(directory).await;
+    }
+    if job == "rotate" {
+        return rotation::rotate(directory).await;
     }
     let opened = DataDir::open(directory, None).unwrap_or_else(ended);
     if job == "open" {

@@ -35,7 +35,7 @@ pub struct Torn {
     pub path: PathBuf,
     /// The number of readable bytes, which are still there.
     pub readable: u64,
-    /// The number of dropped bytes.
+    /// The number of dropped bytes, including any preallocated zeros.
     pub dropped: u64,
     /// The number of the last readable write.
     pub written: u64,

@@ -6,10 +6,14 @@
 //! most [`INTERVAL`](crate::rollback_guard::INTERVAL) before the power cut, and is dropped.
 //! Otherwise the database is refused.
 //!
-//! **Invariant:** the check works on a copy. A refused database is not changed.
+//! A log can also end with [preallocated](super::preallocate) zeros. Lost writes look the same, so the
+//! zeros are trimmed before RocksDB opens the database, and every check that detects a short log
+//! still applies: the guard, [`check_gaps`], and the synced lengths in RocksDB's manifest.
 //!
-//! **Invariant:** only the newest log is cut. No table has anything of it, so the rest is a prefix
-//! of all writes, in every column family.
+//! **Invariant:** the check works on a copy. A database that it refuses is not changed.
+//!
+//! **Invariant:** only the newest log loses more than zeros. No table has anything of it, so the rest
+//! is a prefix of all writes, in every column family.
 //!
 //! **Invariant:** the last write is read from the logs. RocksDB's own number may come from the
 //! manifest, which may be ahead of the logs.
@@ -39,18 +43,20 @@ pub(super) struct Logs {
 pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<Logs, StoreError> {
     let copy = copy_path(dir);
     disk::remove(&copy)?;
-    let logs = wal::read_all(dir)?;
-    check_gaps(&logs)?;
+    let files = wal::read_all(dir)?;
+    check_gaps(&files)?;
     let Some(synced) = guard.synced else {
         return Ok(Logs::default());
     };
-    let logs = read_end(logs)?;
+    let logs = read_end(&files, synced)?;
     let Some(torn) = &logs.torn else {
+        trim_zeros(&files, dir)?;
         return Ok(logs);
     };
-    let result = torn.check(dir, &copy, snapshot, guard);
+    let result = torn.check(&files, dir, &copy, snapshot, guard);
     disk::remove(&copy)?;
     result?;
+    trim_zeros(&files, dir)?;
     disk::truncate(&torn.path, torn.readable)?;
     tracing::warn!(
         path = %torn.path.display(),
@@ -61,6 +67,15 @@ pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) 
          every write up to the rollback guard is there"
     );
     Ok(logs)
+}
+
+/// Removes the trailing zeros of each log from its file in `dir`, which can be a copy of the database.
+fn trim_zeros(logs: &[Wal], dir: &Path) -> io::Result<()> {
+    for log in logs.iter().filter(|log| log.used < log.length) {
+        let path = dir.join(log.path.file_name().unwrap_or_default());
+        disk::truncate(&path, u64::try_from(log.used).map_err(io::Error::other)?)?;
+    }
+    Ok(())
 }
 
 /// Checks that no writes are missing between two logs. RocksDB starts a new log before it syncs the
@@ -84,19 +99,24 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Returns the content of the logs, and whether the newest one has an unreadable end.
-fn read_end(mut logs: Vec<Wal>) -> Result<Logs, StoreError> {
-    let Some(newest) = logs.pop() else {
+/// Returns the content of the logs, and whether the newest one has an unreadable end. Zeros count
+/// as unused space only if the records before them include write number `synced`.
+fn read_end(logs: &[Wal], synced: u64) -> Result<Logs, StoreError> {
+    let Some((newest, older)) = logs.split_last() else {
         return Ok(Logs::default());
     };
     let written = newest.readable.last;
+    if newest.used == newest.readable.end && written >= Some(synced) {
+        return Ok(Logs { torn: None, written });
+    }
+
     // If it is unreadable from its first record on, the last write is in the log before it.
-    let whole = logs.iter().all(|log| log.readable.end == log.length);
-    let before = logs.last().and_then(|log| log.readable.last);
+    let whole = older.iter().all(|log| log.readable.end == log.used);
+    let before = older.last().and_then(|log| log.readable.last);
     let dropped = newest.length.saturating_sub(newest.readable.end);
     let torn = match written.or(before) {
         Some(written) if dropped > 0 && whole => Some(Torn {
-            path: newest.path,
+            path: newest.path.clone(),
             readable: u64::try_from(newest.readable.end).map_err(io::Error::other)?,
             dropped: u64::try_from(dropped).map_err(io::Error::other)?,
             written,
@@ -114,8 +134,16 @@ fn read_end(mut logs: Vec<Wal>) -> Result<Logs, StoreError> {
 
 impl Torn {
     /// Cuts the log in a copy of the database, opens that, and compares it with the guard.
-    fn check(&self, dir: &Path, copy: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<(), StoreError> {
+    fn check(
+        &self,
+        logs: &[Wal],
+        dir: &Path,
+        copy: &Path,
+        snapshot: &Path,
+        guard: &RollbackGuard,
+    ) -> Result<(), StoreError> {
         disk::copy_files(dir, copy)?;
+        trim_zeros(logs, copy)?;
         let name = self.path.file_name().unwrap_or_default();
         disk::truncate(&copy.join(name), self.readable)?;
         let (database, mut found) = super::load(copy, snapshot).map_err(|error| error.with_path(copy, dir))?;

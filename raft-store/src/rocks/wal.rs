@@ -29,6 +29,8 @@ pub(super) struct Wal {
     pub(super) path: PathBuf,
     /// The size in bytes.
     pub(super) length: usize,
+    /// The size without any zeros that follow the last record, whether or not that record is readable.
+    pub(super) used: usize,
     pub(super) readable: Readable,
 }
 
@@ -45,6 +47,11 @@ pub(super) struct Readable {
 
 /// Reads all write-ahead logs in a directory, starting with the oldest.
 pub(super) fn read_all(dir: &Path) -> io::Result<Vec<Wal>> {
+    list(dir)?.into_iter().map(read).collect()
+}
+
+/// Returns the paths of all write-ahead logs in a directory, starting with the oldest.
+pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut logs = Vec::new();
     for entry in fs::read_dir(dir).map_err(|error| disk::at(dir, error))? {
         let path = entry?.path();
@@ -55,11 +62,14 @@ pub(super) fn read_all(dir: &Path) -> io::Result<Vec<Wal>> {
         }
     }
     logs.sort();
-    let read = |(_number, path): (u64, PathBuf)| {
-        let bytes = fs::read(&path).map_err(|error| disk::at(&path, error))?;
-        Ok(Wal { length: bytes.len(), readable: scan(&bytes), path })
-    };
-    logs.into_iter().map(read).collect()
+    Ok(logs.into_iter().map(|(_number, path)| path).collect())
+}
+
+fn read(path: PathBuf) -> io::Result<Wal> {
+    let bytes = fs::read(&path).map_err(|error| disk::at(&path, error))?;
+    let readable = scan(&bytes);
+    let nonzero_end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last.saturating_add(1));
+    Ok(Wal { path, length: bytes.len(), used: nonzero_end.max(readable.end), readable })
 }
 
 fn scan(bytes: &[u8]) -> Readable {

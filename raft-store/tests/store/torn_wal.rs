@@ -2,6 +2,7 @@
 //! the rollback guard, the node starts with everything that the guard covers. If it is older, the
 //! node always refuses to start.
 
+mod preallocated;
 mod two_logs;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use raft_store::database::Log;
 use raft_store::rollback_guard::RollbackGuard;
 
 use crate::entries::{append, indexes, large_entry, vote};
-use test_kit::copy;
+use test_kit::{copy, wal};
 
 const SECTOR: usize = 512;
 /// The size of one write to the log, before RocksDB starts another block.
@@ -52,7 +53,7 @@ impl Killed {
         append(&mut log, 1, 10, GUARDED).await;
         drop(dir);
         let synced = log.durable().written.unwrap();
-        let guarded = fs::read(newest_log(&whole)).unwrap().len();
+        let guarded = wal::records(&newest_log(&whole)).len();
         append(&mut log, 1, GUARDED, entries).await;
         let path = keep.path().join("node");
         copy(&whole, &path);
@@ -60,14 +61,14 @@ impl Killed {
     }
 
     fn length(&self) -> usize {
-        fs::read(newest_log(&self.path)).unwrap().len()
+        wal::records(&newest_log(&self.path)).len()
     }
 
     /// Clears a sector that never reached the disk, although later ones did.
     fn hole(&self, at: usize) {
         let log = newest_log(&self.path);
         let mut bytes = fs::read(&log).unwrap();
-        assert!(at + SECTOR < bytes.len(), "something is behind the hole");
+        assert!(at + SECTOR < self.length(), "something is behind the hole");
         bytes[at..at + SECTOR].fill(0);
         fs::write(log, bytes).unwrap();
     }
@@ -143,7 +144,7 @@ async fn a_hole_after_the_guard_is_cut_off_r8() {
         assert_eq!(torn.path.parent().unwrap(), other.path.join("db"));
         let readable = usize::try_from(torn.readable).unwrap();
         assert!((guarded..=at).contains(&readable), "{torn:?}");
-        assert_eq!(torn.readable + torn.dropped, u64::try_from(length).unwrap());
+        assert_eq!(torn.readable + torn.dropped, fs::metadata(newest_log(&killed.path)).unwrap().len());
         assert!(torn.written >= killed.synced, "{torn:?}");
         let left = indexes(&mut log).await;
         let count = u64::try_from(left.len()).unwrap();
@@ -198,7 +199,7 @@ async fn nothing_can_be_cut_after_a_normal_shutdown_r8() {
         append_large(&mut log, 4 * SECTOR).await;
         dir.close();
         let killed = Killed {
-            guarded: fs::read(newest_log(&path)).unwrap().len(),
+            guarded: wal::records(&newest_log(&path)).len(),
             path: keep.path().join("killed"),
             _keep: keep,
             synced: 0,
@@ -235,7 +236,7 @@ async fn an_empty_end_of_a_block_is_not_skipped_r8() {
     drop(dir); // stops writing the rollback guard
     let mut write = async |bytes: usize| {
         append_large(&mut log, bytes).await;
-        fs::read(newest_log(&path)).unwrap().len()
+        wal::records(&newest_log(&path)).len()
     };
     let guarded = write(100).await;
     let from = write(100).await;

@@ -16,7 +16,7 @@ use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::rollback_guard::RollbackGuard;
 
 use crate::entries::{append, id, indexes, large_entry, meta, vote};
-use test_kit::{copy, wait_for_blocking};
+use test_kit::{copy, wait_for_blocking, wal};
 
 /// The number of places in each file that are damaged, if not 3.
 const PLACES: &str = "QUORATE_TEST_PLACES";
@@ -80,6 +80,10 @@ async fn image(keep: &Path, two_logs: bool) -> PathBuf {
     drop(dir); // stops writing the rollback guard, so that it can be copied
     let image = keep.join("image");
     copy(&path, &image);
+    // Damage is placed relative to a log's length, and must hit records rather than unused space.
+    for log in logs(&image) {
+        fs::write(&log, wal::records(&log)).unwrap();
+    }
     let guard = RollbackGuard {
         fingerprint,
         boot,
@@ -273,6 +277,27 @@ async fn damage_gives_the_exact_state_or_a_refusal_r8() {
                 ENTRIES + 1 - count,
                 ENTRIES + 1,
             ),
+            (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
+            other => panic!("{log:?} {what:?}: {other:?}"),
+        }
+    }
+}
+
+/// In a preallocated log, lost writes read as zeros instead of making the file shorter.
+#[tokio::test]
+async fn the_damage_matrix_holds_for_preallocated_logs_r8() {
+    let keep = tempfile::tempdir().unwrap();
+    let image = image(keep.path(), true).await;
+    for (number, (log, what, expect)) in MATRIX.into_iter().enumerate() {
+        let dir = keep.path().join(format!("case {number}"));
+        copy(&image, &dir);
+        harm(&dir, log, what);
+        for path in logs(&dir) {
+            edit(&path, |bytes| bytes.extend_from_slice(&vec![0; 1 << 20]));
+        }
+
+        match (expect, &outcome(&dir).await) {
+            (Expect::Exact, Outcome::Exact) | (Expect::Cut, Outcome::Cut(_)) => {}
             (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
             other => panic!("{log:?} {what:?}: {other:?}"),
         }

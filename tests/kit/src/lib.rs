@@ -15,6 +15,7 @@ pub mod reference;
 pub mod releases;
 mod requirements;
 mod wait;
+pub mod wal;
 
 use std::env;
 use std::fs;

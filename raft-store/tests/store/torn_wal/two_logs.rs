@@ -18,19 +18,23 @@ async fn a_hole_between_two_logs_is_refused_r8() {
     let older = newest_log(&path);
     let mut ends = Vec::new();
     while newest_log(&path) == older {
-        ends.push(fs::read(&older).unwrap().len());
+        ends.push(wal::records(&older).len());
         append_large(&mut log, 1 << 20).await;
     }
     let in_killed = |log: &Path| killed.join("db").join(log.file_name().unwrap());
     let newer = newest_log(&path);
     fs::copy(&newer, in_killed(&newer)).unwrap();
     let killed = Killed { path: killed.clone(), _keep: keep, guarded: 0, synced: 0 };
-    let (written, entries) = (fs::read(&older).unwrap(), 10 + ends.len());
+    let (written, entries) = (wal::records(&older), 10 + ends.len());
     let whole = ends.pop().unwrap();
     assert!(ends.len() > 1 && whole == written.len());
     for end in ends {
         fs::write(in_killed(&older), &written[..end]).unwrap();
         let missing = format!("{}: writes are missing after byte {end}", in_killed(&older).display());
+        refused_twice(&killed, &[&missing]);
+
+        // In a preallocated log, the same loss leaves zeros.
+        fs::write(in_killed(&older), [&written[..end], &[0; BLOCK]].concat()).unwrap();
         refused_twice(&killed, &[&missing]);
     }
     fs::write(in_killed(&older), written).unwrap();

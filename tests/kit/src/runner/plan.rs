@@ -59,6 +59,7 @@ const VARIATIONS: &[&str] = &[
     "store::wal_matrix::the_damage_matrix_holds_for_uncommitted",
     "store_power::guard::",
     "store_power::interrupted::",
+    "store_power::rotation::",
     // Every release and token, and the regeneration of test vectors
     "e2e::api::taquito::taquito_makes",
     "e2e::compatibility::earlier_data::the_data_of_every_later",
