@@ -89,6 +89,7 @@ impl Seen {
                 self.release(&advance, &signature(byte));
             }
             SignatureMode::Recorded => self.record(agreed, advance, signature(100 + noise)),
+            SignatureMode::Auto => panic!("a grant must have a definite mode"),
         }
     }
 
