@@ -6,8 +6,8 @@
 //! - no request is cancelled. After the time limit the caller gets an error, and a late signature is kept for the next
 //!   grant of that message;
 //! - a consensus message that fails marks the key as failed, and `cluster/capabilities` chooses whose device is asked
-//!   next. Any valid signature clears the mark, but time alone doesn't. Refusing an operation, or a message older than
-//!   one that the device has signed, is no failure.
+//!   next. A valid consensus signature clears the mark, but time alone doesn't. Refusing an operation, or a message
+//!   older than one that the device has signed, is no failure.
 //!
 //! **Invariant:** the watermark of a device decides nothing for us. It gets only the message of a grant or a permit, or
 //! a fixed check.
@@ -259,12 +259,19 @@ impl Device {
 
     async fn check(&self, turn: &Turn, hash: PublicKeyHash) {
         let before = self.state.borrow().keys.get(&hash).and_then(|key| key.checked.clone());
+        let has_passed_check = self.state.borrow().keys.get(&hash).is_some_and(|key| key.has_passed_check);
         let check = async {
             let key = match &before {
                 Some(Ok(key)) => key.clone(),
                 Some(Err(_)) | None => self.wire.public_key(hash).await?,
             };
-            self.wire.check(&key).await.map(|()| key)
+            match self.wire.check(&key).await {
+                Ok(()) => self.state.send_modify(|state| state.key(hash).has_passed_check = true),
+                // A policy refuses the check every time. If the response has changed, something has broken.
+                Err(error) if error.may_be_policy_refusal() && !has_passed_check => {}
+                Err(error) => return Err(error),
+            }
+            Ok(key)
         };
         let result = self.exchange(turn, check).await;
         match &result {

@@ -55,6 +55,8 @@ pub(super) struct State {
 pub(super) struct Key {
     /// The result of the last check, if there was one.
     pub(super) checked: Option<Result<PublicKey, WireError>>,
+    /// Whether a check has ever passed with a response that we recognize.
+    pub(super) has_passed_check: bool,
     /// When it has last signed or was checked.
     seen_at: Option<Instant>,
     /// When it has first failed after that.

@@ -41,6 +41,33 @@ async fn a_check_finds_each_dead_device_without_a_consensus_message() {
     }
 }
 
+/// Sets the 403 message of a signer, and returns whether its key passes the next check.
+async fn passes_check(keys: &DeviceKeys, signer: &StandIn, key: &PublicKey, forbidden: Option<&'static str>) -> bool {
+    signer.state().forbidden = forbidden;
+    keys.device.check(&keys.device.turn().await, key.hash()).await;
+    keys.is_healthy(&key.hash())
+}
+
+#[tokio::test]
+async fn an_unfamiliar_403_passes_the_check_only_if_the_signer_has_always_answered_that_way() {
+    const UNFAMILIAR: Option<&str> = Some("only consensus messages, please");
+    let (signer, wire, key) = stand_in(Model::Signatory, "http", Curve::P256);
+    signer.state().forbidden = UNFAMILIAR;
+    let keys = DeviceKeys::start(Box::new(wire), [key.hash()], PATIENCE, watch::Sender::default());
+
+    for (forbidden, passes) in [
+        (UNFAMILIAR, true),
+        (Some("tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx is not listed in config"), false),
+        (Some("(Azure/vault): Forbidden"), false),
+        (UNFAMILIAR, true),
+        (None, true),
+        (UNFAMILIAR, false),
+        (UNFAMILIAR, false),
+    ] {
+        assert_eq!(passes_check(&keys, &signer, &key, forbidden).await, passes, "{forbidden:?}");
+    }
+}
+
 #[test]
 fn a_foreign_error_is_one_short_line_without_secrets() {
     let secret = SecretKey::generate(Curve::Ed25519).unwrap().reveal();

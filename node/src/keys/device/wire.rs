@@ -48,6 +48,19 @@ pub enum WireError {
     Refused { status: Option<u16>, text: String },
 }
 
+impl WireError {
+    /// Returns whether this could be an unfamiliar signer's way of saying that it signs only consensus messages.
+    pub(super) fn may_be_policy_refusal(&self) -> bool {
+        /// Signatory's errors for a key that is missing from its configuration, and for a vault that denies access.
+        const UNUSABLE_KEY: [&str; 2] = ["is not listed in config", "(Azure/"];
+
+        let Self::Refused { status: Some(403), text } = self else {
+            return false;
+        };
+        !UNUSABLE_KEY.iter().any(|error| text.contains(error))
+    }
+}
+
 /// The tags of requests in the socket protocol.
 const SIGN: u8 = 0;
 const PUBLIC_KEY: u8 = 1;
