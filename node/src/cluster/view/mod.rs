@@ -181,6 +181,9 @@ impl View {
         working.retain(|id, _| partners(*id, &all) >= majority);
         let fewest = working.keys().map(|id| partners(*id, &working)).min();
         let spare = fewest.unwrap_or_default().saturating_sub(majority);
+
+        // A node that can't take over still votes, but it is no standby for a failed keystore.
+        working.retain(|id, node| self.leader == Some(*id) || node.can_take_over());
         let keys = own.can_sign.keys();
         let for_keys = keys.map(|key| shares::spare(key, &working).unwrap_or_default());
         Some(for_keys.fold(spare, usize::min))

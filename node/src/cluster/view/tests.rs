@@ -105,6 +105,23 @@ fn nodes_may_fail_if_others_respond_and_have_the_keys() {
 }
 
 #[test]
+fn a_standby_with_a_full_disk_does_not_count_toward_fault_tolerance() {
+    let mut view = View {
+        me: Some(1),
+        leader: Some(2),
+        voters: [1, 2, 3].into(),
+        peers: [(2, peer(&[])), (3, peer(&[]))].into(),
+        ..View::default()
+    };
+    let without_key = Capabilities { can_sign: [(key(), false)].into(), ..Capabilities::default() };
+    assert_eq!(view.may_fail(&without_key, &Times::default()), Some(1));
+
+    let standby = view.peers.get_mut(&3).unwrap().hello.as_mut().unwrap();
+    standby.disk = rules::member::DiskHealth::Full;
+    assert_eq!(view.may_fail(&without_key, &Times::default()), Some(0));
+}
+
+#[test]
 fn a_node_that_leaves_stays_while_its_vote_may_be_needed() {
     let leaving = NodeRecord { member: Member::default(), status: NodeStatus::Leaving };
     let mut view = View {
