@@ -211,7 +211,7 @@ const fn first_seed(mutant: Mutant) -> u64 {
         Mutant::SlowDeviceIsBroken => 7,
         Mutant::RotationSkipsSlowDisk => 8,
         Mutant::UnusedKeysCounted => 9,
-        Mutant::SearchNotEnded => 10,
+        Mutant::SearchNotEnded | Mutant::SearchEndedOnlyForVoters => 10,
         Mutant::NoBackoff | Mutant::AskerNotReset => 11,
         Mutant::SearchConfirmsLeader | Mutant::BackoffNotEnded => 12,
         Mutant::SlowLeaderStays => 13,
@@ -270,6 +270,7 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::OperationWithShare => Theme::Traitor,
         Mutant::RaftImpatient
         | Mutant::SearchNotEnded
+        | Mutant::SearchEndedOnlyForVoters
         | Mutant::SearchConfirmsLeader
         | Mutant::BackoffNotEnded
         | Mutant::EarlyConflictPassedOn

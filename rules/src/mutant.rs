@@ -133,6 +133,8 @@ mutants! {
     RaftImpatient = "raft gives up after one heartbeat",
     /// Let a new leader find the end of each log by halving.
     SearchNotEnded = "search of the log not ended",
+    /// Search the whole log of a node that took no part in the election.
+    SearchEndedOnlyForVoters = "search of the log ended only for voters",
     /// End that search with a conflict that openraft takes for a response of the peer.
     SearchConfirmsLeader = "end of the search confirms the leader",
     /// Leave out messages although openraft pauses before each of them.

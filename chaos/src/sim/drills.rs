@@ -189,8 +189,12 @@ impl Drill {
         )?;
         let next = term(asked);
         sleep(ms(3_000)).await;
+        let applied = |host: &Host| host.running()?.cluster.view().borrow().applied;
+        let missed = applied(asked);
         self.leader.start();
-        sleep(ms(8_000)).await;
+        sleep(ms(9 * 300)).await;
+        expect(applied(&self.leader) >= missed, "a node that returns takes more than nine round trips to catch up")?;
+        sleep(ms(5_300)).await;
         expect(term(asked) == next, "a node that returns causes an election")
     }
 

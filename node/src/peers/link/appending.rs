@@ -17,7 +17,7 @@ use raft_store::types::{LogId, Types};
 use rules::mutant::{self, Mutant};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Appended, Link, last_of, network_error, voted};
+use super::{Appended, Link, common_prefix, last_of, network_error};
 use crate::peers::peer_table::PeerState;
 
 /// How long a message that only announces a commit may wait. The followers apply the entry that much
@@ -92,8 +92,9 @@ impl Sender {
             self.start(request);
         }
         loop {
-            let has_room =
-                self.on_the_way.len() < ON_THE_WAY_MAX && self.entries <= SMALL_MAX && self.link.rtt() >= FAR;
+            let has_room = self.on_the_way.len() < ON_THE_WAY_MAX
+                && self.entries <= SMALL_MAX
+                && self.link.benefits_from_pipelining();
             let next = async {
                 self.link.log.grows_beyond(self.last).await;
                 self.requests.next().await
@@ -123,13 +124,13 @@ impl Sender {
     /// out what the peer has. Openraft 0.10.2 tries the end first, and will not need this.
     fn end_of_search(&self, request: &Request) -> Option<LogId> {
         let vote = request.vote;
-        let read = |peer: &PeerState| peer.acked_to(vote).zip(voted(peer, vote));
-        let (acked, voted) = self.link.clients.peers.read(self.link.target, read)?;
+        let read = |peer: &PeerState| peer.acked_to(vote).zip(common_prefix(peer, vote));
+        let (acked, common) = self.link.clients.peers.read(self.link.target, read)?;
         let next = LogId::new(acked.leader_id, acked.index.checked_add(1)?);
         // Openraft would take a conflict within the message for a sign that the peer follows this leader.
-        let is_step = |before: LogId| next.index < before.index && before <= voted;
+        let is_step = |before: LogId| next.index < before.index && before <= common;
         let is_worth = self.link.rtt() >= FAR
-            && voted.index.saturating_sub(next.index) <= LEFT_OUT_MAX
+            && common.index.saturating_sub(next.index) <= LEFT_OUT_MAX
             && !mutant::active(Mutant::SearchNotEnded);
         let conflict = match mutant::active(Mutant::SearchConfirmsLeader) {
             true => request.prev_log_id?,
@@ -138,11 +139,11 @@ impl Sender {
         (is_worth && request.prev_log_id.is_some_and(is_step)).then_some(conflict)
     }
 
-    /// Leaves out messages whose news the next one has too: entries that the peer had when it voted, and a commit
+    /// Leaves out messages whose news the next one has too: entries that the peer already has, and a commit
     /// that is not urgent.
     async fn join(&mut self, mut request: Request) -> Request {
         let (clients, vote) = (&self.link.clients, request.vote);
-        let had = clients.peers.read(self.link.target, |peer| voted(peer, vote));
+        let had = clients.peers.read(self.link.target, |peer| common_prefix(peer, vote));
         // The first entry of this leader is still to come, so there is a next message.
         while !request.entries.is_empty() && last_of(&request) <= had {
             match timeout(READING_MAX, self.requests.next()).await {
@@ -190,6 +191,14 @@ impl Sender {
 impl Link {
     fn rtt(&self) -> Duration {
         self.clients.peers.read(self.target, PeerState::rtt)
+    }
+
+    /// Returns whether to send a message before the previous one is acknowledged. That saves a round trip but costs the
+    /// peer an extra fsync, so a slow disk is better served by one larger message.
+    fn benefits_from_pipelining(&self) -> bool {
+        let fsync = self.clients.peers.read(self.target, |peer| Some(peer.extensions.latency.as_ref()?.disk));
+        let has_slow_disk = fsync.is_some_and(|fsync| fsync >= SLOW_APPEND.max(self.rtt()));
+        self.rtt() >= FAR && !has_slow_disk
     }
 
     /// Sends one message. If it `is_early`, the one before it has no response yet.

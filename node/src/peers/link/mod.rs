@@ -144,6 +144,7 @@ impl Link {
         let Response::Append(response) = self.call(&Request::Append(request), ttl).await? else {
             return Err(self.wrong_response());
         };
+        tracing::trace!(peer = target, ?before, ?last, ?known, ?response, "response to an append");
         let acked = match &response {
             AppendEntriesResponse::Success => last,
             AppendEntriesResponse::PartialSuccess(upto) => *upto,
@@ -191,6 +192,16 @@ fn last_of(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
 fn voted(peer: &PeerState, vote: Vote) -> Option<LogId> {
     let (term, last) = peer.voted?;
     (term == vote.leader_id.term).then_some(last)
+}
+
+/// Returns the last entry of an earlier term that a peer is expected to share with the leader that has this vote.
+///
+/// A peer that didn't vote, or whose log has diverged, still has every entry that it reports as committed and stored.
+/// This only saves round trips: the peer checks the preceding entry of each message anyway.
+fn common_prefix(peer: &PeerState, vote: Vote) -> Option<LogId> {
+    let committed = peer.trusted_hello().and_then(|hello| hello.committed.filter(|id| Some(*id) <= hello.durable));
+    let committed = committed.filter(|id| id.leader_id.term < vote.leader_id.term);
+    voted(peer, vote).max(committed.filter(|_| !mutant::active(Mutant::SearchEndedOnlyForVoters)))
 }
 
 impl RaftNetworkV2<Types> for Link {
