@@ -263,18 +263,24 @@ impl LeaderMonitor {
         let response = raft_node.raft.pre_vote(request).await.map_err(not_handled)?;
         // The other node cannot win with its shorter log, so this one need not wait for its turn.
         let is_leader = self.context.view.borrow().is_leader;
-        if !is_leader && its_last < response.last_log_id && self.is_candidate(raft_node) && !self.must_wait(raft_node) {
-            raft_node.raft.trigger().elect(true).await.ok();
+        if !is_leader && its_last < response.last_log_id && self.is_candidate(raft_node) {
+            self.record_own_vote(raft_node);
+            if !self.must_wait(raft_node) {
+                raft_node.raft.trigger().elect(true).await.ok();
+            }
         }
         Ok(response)
     }
 
-    /// Records the election in which this node has just voted, and returns whether standing now could depose a
-    /// candidate that is about to win.
-    fn must_wait(&self, raft_node: &RaftNode) -> bool {
+    /// Records the election in which this node has just voted, which the view may not show yet.
+    fn record_own_vote(&self, raft_node: &RaftNode) {
         if let Some(vote) = raft_node.log.durable().vote.filter(|vote| !vote.committed) {
             self.record_election(vote.leader_id.term, vote.leader_id.voted_for, false);
         }
+    }
+
+    /// Returns whether standing now could depose a candidate that is about to win.
+    fn must_wait(&self, raft_node: &RaftNode) -> bool {
         // The write in progress may be a vote. Raft would act on our request right after it.
         let is_writing = !raft_node.log.delay().is_zero();
         (is_writing || self.awaits_election()) && !mutant::active(Mutant::ElectionInterrupted)
@@ -302,12 +308,12 @@ impl LeaderMonitor {
             // The view lags behind a vote that has just been stored.
             let stored_term = raft_node.log.durable().vote.map_or(0, |vote| vote.leader_id.term);
             let now = view.borrow().term.max(stored_term);
-            let must_wait = self.must_wait(raft_node);
+            self.record_own_vote(raft_node);
             wait = if std::mem::replace(&mut term, now) != now {
                 // An election has begun. It may only be slow, or the votes were split all the same.
                 turn = turn.saturating_mul(2).min(self.context.times.response_timeout());
                 turn.saturating_mul(self.candidate_rank(lost).saturating_add(1))
-            } else if must_wait {
+            } else if self.must_wait(raft_node) {
                 turn.min(self.context.times.heartbeat).saturating_add(turn.saturating_mul(self.candidate_rank(lost)))
             } else if self.is_candidate(raft_node) {
                 raft_node.raft.trigger().elect(true).await.ok();
