@@ -70,6 +70,7 @@ async fn has_ended(context: &Context, peer: u64) -> bool {
     let clients = &context.clients;
     let since = Instant::now();
     let watched = clients.call_trusted(peer, &member, RequestKind::Watch, Vec::new(), OPEN_MAX).await;
+    tracing::debug!(peer, result = ?watched, "the watch request has returned");
     if !matches!(watched, Err(CallError::Unknown(_))) || since.elapsed() >= OPEN_MAX {
         return false;
     }
@@ -79,7 +80,9 @@ async fn has_ended(context: &Context, peer: u64) -> bool {
     let check_timeout = context.view.borrow().plus_round_trips(PORT_CHECK_TIMEOUT, 2);
     let is_port_closed = async {
         for _ in 0..PORT_CHECKS {
-            if timeout(check_timeout, clients.is_refused(peer, &member)).await == Ok(true) {
+            let is_refused = timeout(check_timeout, clients.is_refused(peer, &member)).await;
+            tracing::debug!(peer, ?is_refused, "checked the peer's port");
+            if is_refused == Ok(true) {
                 return true;
             }
             sleep(PORT_CHECK_INTERVAL).await;
