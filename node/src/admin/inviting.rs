@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use raft_store::data_dir::DataDir;
 use raft_store::replica::system_clock;
+use raft_store::state_machine::lock_blocking;
 use rules::command::{ApplyOutcome, OperatorCommand};
 use rules::member::{Fingerprint, Member};
 use rules::names::{Address, NodeName, Version};
@@ -61,12 +62,12 @@ impl Open {
 
 impl Admin {
     pub(super) fn invitation(&self) -> Option<Invitation> {
-        self.invitation.lock().valid()
+        lock_blocking(&self.invitation).valid()
     }
 
     /// Replaces the invitation, if it is still the one that was seen. So a yes counts only for the guests in its question.
     pub(super) fn replace_invitation(&self, seen: Option<&Invitation>, new: Option<Invitation>) -> Result<(), String> {
-        let mut open = self.invitation.lock();
+        let mut open = lock_blocking(&self.invitation);
         if new.is_some() && open.valid().as_ref() != seen {
             return Err("the invitation has changed meanwhile; run the same command again".to_owned());
         }
@@ -93,7 +94,7 @@ impl Admin {
     ) -> Result<Welcome, String> {
         let status = self.observer.facts();
         let last_id = self.cluster.view().borrow().nodes.keys().max().copied();
-        let mut open = self.invitation.lock();
+        let mut open = lock_blocking(&self.invitation);
         let valid = open.valid().filter(|invitation| invitation.code == *code && !invitation.is_used());
         let mut invitation = valid.ok_or("the invitation has just ended")?;
         let staying: Vec<_> = status.nodes.iter().filter(|node| !invitation.replaces.contains(&node.id)).collect();

@@ -13,6 +13,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use raft_store::state_machine::run_blocking;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -45,7 +46,8 @@ impl Ops {
 
     fn metrics(&self) -> Response<Full<Bytes>> {
         let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-        match self.metrics.text() {
+        // Some collectors read files, and a second scrape waits for the first.
+        match run_blocking(|| self.metrics.text()) {
             Ok(text) => reply::text(StatusCode::OK, content_type, text),
             Err(_) => reply::empty(StatusCode::INTERNAL_SERVER_ERROR),
         }

@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raft_store::state_machine::run_blocking;
 use rules::command::Refusal;
 use rules::lost_cluster::Orders;
 use rules::member::Fingerprint;
@@ -150,7 +151,8 @@ impl Rivals {
 
     /// Takes the card of the node with this key.
     async fn on_announcement(self: &Arc<Self>, sender: Fingerprint, mut card: Card) {
-        if let Some(order) = self.with_local_cluster(|local| local.order(&card).cloned()) {
+        // Anyone can send us signatures to verify, which must not delay heartbeats.
+        if let Some(order) = run_blocking(|| self.with_local_cluster(|local| local.order(&card).cloned())) {
             self.begin_to_stop(order);
         }
         if self.order.get().is_some() {
@@ -160,7 +162,7 @@ impl Rivals {
             return;
         }
         self.with_local_cluster(|local| {
-            local.verify(sender, &mut card);
+            run_blocking(|| local.verify(sender, &mut card));
             let (met, mut cards) = (Arc::new(VerifiedAnnouncement { sender, card }), self.cards.lock());
             let (at, weight) = (Instant::now(), met.weight(local));
             let before = cards.insert(sender, CachedAnnouncement { met, at, weight });

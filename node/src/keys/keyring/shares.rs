@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::keys::whole_key_files;
 use raft_store::replica::Replica;
-use raft_store::state_machine::run_blocking;
+use raft_store::state_machine::{lock_blocking, run_blocking};
 use rules::state::Policy;
 use tezos::{Digest, PublicKey, PublicKeyHash, SplitNumber};
 
@@ -62,8 +62,7 @@ impl Keyring {
 
     /// Changes the records. The file is written only if they differ.
     fn remember(&self, change: impl Fn(&mut SharedKeys)) -> Result<(), ExitError> {
-        // The holder of the lock may be waiting for a hung disk.
-        let _one_at_a_time = self.remembering.try_lock().unwrap_or_else(|| run_blocking(|| self.remembering.lock()));
+        let _one_at_a_time = lock_blocking(&self.remembering);
         let mut records = self.records();
         change(&mut records);
         if records == *self.records.read() {
