@@ -58,7 +58,7 @@ fn extend_log(directory: &Path) {
 #[ignore = "needs FUSE"]
 async fn power_cut_during_log_rotation_loses_nothing_acknowledged_r5() {
     let _turn = TURN.lock().await;
-    for survival in [Survival::Drop, Survival::Random] {
+    for survival in [Survival::Drop, Survival::Random, Survival::Torn] {
         // The first operation is the one that resumes the child.
         for operation in 2.. {
             let machine = Machine::start(Options::default());

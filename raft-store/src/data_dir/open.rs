@@ -66,6 +66,7 @@ impl DataDir {
         check_not_retired(files.path(), &identity.cluster)?;
         let path = files.path().join(GUARD);
         let StoredGuard { guard, peers } = read_guards(&path, &files.read(GUARD)?, mirror, identity.fingerprint())?;
+        // Read even if the guard supersedes it, because a missing or damaged file is evidence of lost data.
         let peers_at_last_shutdown = files.decode(PEERS)?;
         let peers = PeerRecords::new(peers.unwrap_or(peers_at_last_shutdown));
         let boot = count_boot(&*files, &guard, nonce)?;

@@ -31,7 +31,7 @@ const FIRST_RECORD: usize = 19;
 
 /// The content of all write-ahead logs.
 #[derive(Debug, Default)]
-pub(super) struct Logs {
+pub(super) struct LogEnd {
     /// The newest log, if its end is unreadable.
     pub(super) torn: Option<Torn>,
     /// The number of the last write in the newest log, if it has one.
@@ -40,23 +40,23 @@ pub(super) struct Logs {
 
 /// Cuts off the unreadable end of the newest log, if everything up to the guard is readable.
 /// Nothing is cut if the guard has no number of a write.
-pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<Logs, StoreError> {
+pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) -> Result<LogEnd, StoreError> {
     let copy = copy_path(dir);
     disk::remove(&copy)?;
-    let files = wal::read_all(dir)?;
-    check_gaps(&files)?;
+    let logs = wal::read_all(dir)?;
+    check_gaps(&logs)?;
     let Some(synced) = guard.synced else {
-        return Ok(Logs::default());
+        return Ok(LogEnd::default());
     };
-    let logs = read_end(&files, synced)?;
-    let Some(torn) = &logs.torn else {
-        trim_zeros(&files, dir)?;
-        return Ok(logs);
+    let end = read_end(&logs, synced)?;
+    let Some(torn) = &end.torn else {
+        trim_zeros(&logs, dir)?;
+        return Ok(end);
     };
-    let result = torn.check(&files, dir, &copy, snapshot, guard);
+    let result = torn.check(&logs, dir, &copy, snapshot, guard);
     disk::remove(&copy)?;
     result?;
-    trim_zeros(&files, dir)?;
+    trim_zeros(&logs, dir)?;
     disk::truncate(&torn.path, torn.readable)?;
     tracing::warn!(
         path = %torn.path.display(),
@@ -66,7 +66,7 @@ pub(super) fn cut_torn_tail(dir: &Path, snapshot: &Path, guard: &RollbackGuard) 
         "dropped the unreadable end of the write-ahead log, as expected after a power cut; \
          every write up to the rollback guard is there"
     );
-    Ok(logs)
+    Ok(end)
 }
 
 /// Removes the trailing zeros of each log from its file in `dir`, which can be a copy of the database.
@@ -101,13 +101,13 @@ fn check_gaps(logs: &[Wal]) -> Result<(), StoreError> {
 
 /// Returns the content of the logs, and whether the newest one has an unreadable end. Zeros count
 /// as unused space only if the records before them include write number `synced`.
-fn read_end(logs: &[Wal], synced: u64) -> Result<Logs, StoreError> {
+fn read_end(logs: &[Wal], synced: u64) -> Result<LogEnd, StoreError> {
     let Some((newest, older)) = logs.split_last() else {
-        return Ok(Logs::default());
+        return Ok(LogEnd::default());
     };
     let written = newest.readable.last;
     if newest.used == newest.readable.end && written >= Some(synced) {
-        return Ok(Logs { torn: None, written });
+        return Ok(LogEnd { torn: None, written });
     }
 
     // If it is unreadable from its first record on, the last write is in the log before it.
@@ -129,7 +129,7 @@ fn read_end(logs: &[Wal], synced: u64) -> Result<Logs, StoreError> {
         }
         Some(_) | None => None,
     };
-    Ok(Logs { torn, written })
+    Ok(LogEnd { torn, written })
 }
 
 impl Torn {

@@ -244,62 +244,41 @@ async fn the_damage_matrix_holds_for_uncommitted_entries_r8() {
     let (vote, reached) = (None, None);
     let guard = RollbackGuard { vote, committed: reached, ..guard };
     guard.write(&image.join("rollback-guard")).unwrap();
-    for (number, (log, what, expect)) in MATRIX.into_iter().enumerate() {
-        if matches!(what, Harm::Empty | Harm::Delete) {
-            continue;
-        }
-        let dir = keep.path().join(format!("case {number}"));
-        copy(&image, &dir);
-        harm(&dir, log, what);
-        let outcome = outcome(&dir).await;
-        match (expect, &outcome) {
-            (Expect::Exact, Outcome::Exact) | (Expect::Cut, Outcome::Cut(_)) => {}
-            (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
-            other => panic!("{log:?} {what:?}: {other:?}"),
-        }
-    }
+
+    let cases = MATRIX.into_iter().filter(|(_, what, _)| !matches!(what, Harm::Empty | Harm::Delete));
+    check_matrix(&image, cases).await;
 }
 
 #[tokio::test]
 async fn damage_gives_the_exact_state_or_a_refusal_r8() {
     let keep = tempfile::tempdir().unwrap();
     let image = image(keep.path(), true).await;
-    for (number, (log, what, expect)) in MATRIX.into_iter().enumerate() {
-        let dir = keep.path().join(format!("case {number}"));
-        copy(&image, &dir);
-        harm(&dir, log, what);
-        let outcome = outcome(&dir).await;
-        println!("{log:?} {what:?}: {outcome:?}");
-        match (expect, &outcome) {
-            (Expect::Exact, Outcome::Exact) => {}
-            (Expect::Cut, Outcome::Cut(count)) => println!(
-                "  tolerated: {} of {} synced entries are gone, all of them after entry {GUARDED} of the guard",
-                ENTRIES + 1 - count,
-                ENTRIES + 1,
-            ),
-            (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
-            other => panic!("{log:?} {what:?}: {other:?}"),
-        }
-    }
+    check_matrix(&image, MATRIX).await;
 }
 
-/// In a preallocated log, lost writes read as zeros instead of making the file shorter.
-#[tokio::test]
-async fn the_damage_matrix_holds_for_preallocated_logs_r8() {
-    let keep = tempfile::tempdir().unwrap();
-    let image = image(keep.path(), true).await;
-    for (number, (log, what, expect)) in MATRIX.into_iter().enumerate() {
-        let dir = keep.path().join(format!("case {number}"));
-        copy(&image, &dir);
-        harm(&dir, log, what);
-        for path in logs(&dir) {
-            edit(&path, |bytes| bytes.extend_from_slice(&vec![0; 1 << 20]));
-        }
+/// Checks each case with and without preallocation, which makes lost writes read as zeros instead of shortening the log.
+async fn check_matrix(image: &Path, cases: impl IntoIterator<Item = (Log, Harm, Expect)>) {
+    for (number, (log, what, expect)) in cases.into_iter().enumerate() {
+        for zeros in [0, 1 << 20] {
+            let dir = image.with_file_name(format!("case {number} with {zeros} zeros"));
+            copy(image, &dir);
+            harm(&dir, log, what);
+            for path in logs(&dir) {
+                edit(&path, |bytes| bytes.extend_from_slice(&vec![0; zeros]));
+            }
 
-        match (expect, &outcome(&dir).await) {
-            (Expect::Exact, Outcome::Exact) | (Expect::Cut, Outcome::Cut(_)) => {}
-            (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
-            other => panic!("{log:?} {what:?}: {other:?}"),
+            let outcome = outcome(&dir).await;
+            println!("{log:?} {what:?} with {zeros} zeros: {outcome:?}");
+            match (expect, &outcome) {
+                (Expect::Exact, Outcome::Exact) => {}
+                (Expect::Cut, Outcome::Cut(count)) => println!(
+                    "  tolerated: {} of {} synced entries are gone, all of them after entry {GUARDED} of the guard",
+                    ENTRIES + 1 - count,
+                    ENTRIES + 1,
+                ),
+                (Expect::Refused, Outcome::Refused(text)) => names_a_file(text, &dir),
+                other => panic!("{log:?} {what:?} with {zeros} zeros: {other:?}"),
+            }
         }
     }
 }
