@@ -74,7 +74,8 @@ pub struct Args {
 type Error = Box<dyn std::error::Error>;
 
 /// What is measured with one cluster: the name of its keystore, and its mode of signatures.
-const CLUSTERS: [(&str, &str); 5] = [
+const CLUSTERS: [(&str, &str); 6] = [
+    ("file", "auto"),
     ("file", "deterministic"),
     ("file", "recorded"),
     (BAKERS[0], "deterministic"),
@@ -216,7 +217,7 @@ async fn start(
     let others = args
         .compare
         .iter()
-        .filter(|_| keystore != SHARE) // earlier versions have no shares
+        .filter(|_| keystore != SHARE && signatures != "auto") // earlier versions have neither
         .map(|path| (path, Some(path.display().to_string()), keystore));
     let second = (keystore == BAKERS[0]).then_some((&own, None, BAKERS[1]));
     let mut builds = Vec::new();

@@ -124,7 +124,8 @@ async fn start_without_keys(program: &Path, disks: &Disks) -> Result<Cluster, Er
         program: program.canonicalize().map_err(|error| format!("{}: {error}", program.display()))?,
         signer_port: 0,
         curves: Vec::new(),
-        signatures: "recorded",
+        // This applies only to the keys in `curves`.
+        signatures: "auto",
         tokens: Vec::new(),
         settings: "",
     };
@@ -136,7 +137,7 @@ async fn start_without_keys(program: &Path, disks: &Disks) -> Result<Cluster, Er
 /// Enrolls a new key. It gets the build's default signature mode, not the test key's.
 async fn add_tz4_key(cluster: &Cluster, disks: &Disks) -> Result<PublicKeyHash, Error> {
     let password = fs::read_to_string(disks.path().join("password"))?;
-    let key = TestKey::whole(Curve::Bls12_381, SignatureMode::Recorded, password.trim())?;
+    let key = TestKey::whole(Curve::Bls12_381, SignatureMode::Auto, password.trim())?;
     Ok(add_key(cluster, key).await?.hash())
 }
 
