@@ -78,7 +78,7 @@ async fn watermarks_move_from_octez_signer_and_back_r42() {
     assert!(world.quorate(1, &enroll).await.contains("nothing to change"));
     attest(&world, &key, 500, 1).await.conflict();
     attest(&world, &key, 500, 2).await.signature();
-    let last = attest(&world, &key, 501, 0).await.signature();
+    attest(&world, &key, 501, 0).await.signature();
 
     world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
     let out = old.to_str().unwrap();
@@ -86,7 +86,7 @@ async fn watermarks_move_from_octez_signer_and_back_r42() {
     world.quorate(1, &export).await;
     let vote = octez_mark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
-    assert_eq!(vote["signature"], last.to_string());
+    assert_eq!(vote.get("signature"), None, "an automatic key in a file has no recorded signature");
     let block = octez_mark(old, "block_high_watermarks", &key);
     assert_eq!((&block["level"], &block["round"]), (&500.into(), &1.into()));
 
