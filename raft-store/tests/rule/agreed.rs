@@ -110,9 +110,11 @@ proptest! {
         steps in prop::collection::vec((step(), turn()), 1..60),
     ) {
         let first = Entry { log_id: at(0), payload: EntryPayload::Blank };
-        let mut log = vec![first, entry(1, enroll(enrollment()))];
+        let format = Action::Command(OperatorCommand::Format { format: FORMAT });
+        let mut log = vec![first, entry(1, enroll(enrollment())), entry(2, format)];
         let mut shadow = State::default();
         rules::apply(&mut shadow, proposal(&log[1]));
+        rules::apply(&mut shadow, proposal(&log[2]));
         let disk = MemoryDisk::new();
         let mut stored = disk.open_store().unwrap();
         let mut replica = StateMachine::open(stored.clone()).unwrap();
@@ -165,7 +167,7 @@ fn proposal(entry: &Entry) -> &Proposal {
 
 fn act_of(step: &Step, generation: u64, log: &[Entry]) -> Option<Action> {
     match step {
-        Step::Ask(advance) => Some(Action::Advance(advance.clone())),
+        Step::Ask(action) => Some(action.clone()),
         Step::Finish { skip, noise } => {
             let advances = log.iter().filter_map(|entry| proposal(entry).action.advance().cloned());
             let advances: Vec<Advance> = advances.collect();

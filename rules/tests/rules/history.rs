@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use rules::command::{Action, Advance, ApplyOutcome, Enrollment, Record};
+use rules::command::{Action, Advance, ApplyOutcome, Enrollment, FORMAT, OperatorCommand, Record};
 use rules::state::{Policy, SignatureMode, State};
 use tezos::{ChainId, Digest, Kind, LevelRound, Signature};
 
@@ -17,6 +17,7 @@ type ChainKind = (ChainId, Kind);
 #[derive(Debug, Default)]
 struct Seen {
     granted: BTreeMap<(ChainKind, LevelRound), Digest>,
+    modes: BTreeMap<(ChainKind, LevelRound), SignatureMode>,
     highest: BTreeMap<ChainKind, LevelRound>,
     closed: BTreeMap<ChainKind, LevelRound>,
     released: BTreeMap<(ChainKind, LevelRound), BTreeSet<Vec<u8>>>,
@@ -24,19 +25,24 @@ struct Seen {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1500, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 2250, ..ProptestConfig::default() })]
 
     /// R1, R2, R14, R25, R35, P1, P2.
     #[test]
     fn no_history_signs_two_messages_at_a_level_and_round(
         release in release(), chains in chains(), steps in prop::collection::vec(step(), 1..80),
     ) {
-        let mut agreed = Agreed::with(Enrollment { policy: Policy { signatures: release, chains, ..enrollment().policy }, ..enrollment() });
+        let policy = Policy { signatures: release, chains, ..enrollment().policy };
+        let mut agreed = Agreed::empty();
+        agreed.command(OperatorCommand::Format { format: FORMAT });
+        let enrolled = agreed.command(OperatorCommand::Enroll(Box::new(Enrollment { policy, ..enrollment() })));
+        assert_eq!(enrolled, ApplyOutcome::Applied { generation: 1 });
+
         let mut seen = Seen::default();
         for step in steps {
             let before = agreed.state.clone();
             match step {
-                Step::Ask(advance) => seen.ask(&mut agreed, advance),
+                Step::Ask(action) => seen.ask(&mut agreed, action),
                 Step::Finish { skip, noise } => seen.finish(&mut agreed, skip, noise),
                 Step::Command { stale, what } => seen.command(&mut agreed, stale, &what),
                 Step::Pass { seconds } => agreed.now += u64::from(seconds),
@@ -47,10 +53,11 @@ proptest! {
 }
 
 impl Seen {
-    fn ask(&mut self, agreed: &mut Agreed, advance: Advance) {
+    fn ask(&mut self, agreed: &mut Agreed, action: Action) {
+        let advance = action.advance().unwrap().clone();
         let (chain_kind, at) = ((advance.chain, advance.kind), advance.level_round);
         let before = agreed.state.clone();
-        match agreed.advance(advance.clone()) {
+        match agreed.action(action) {
             ApplyOutcome::Granted { digest, signatures: release } => {
                 let key = &before.keys[&hash()];
                 assert!(key.enabled, "granted with a disabled key");
@@ -63,6 +70,8 @@ impl Seen {
                 assert!(self.closed.get(&chain_kind) < Some(&at), "granted a closed level and round");
                 let first = *self.granted.entry((chain_kind, at)).or_insert(digest);
                 assert_eq!(first, digest, "granted two messages for {at}");
+                let first_mode = *self.modes.entry((chain_kind, at)).or_insert(release);
+                assert_eq!(first_mode, release, "granted two modes for {at}");
                 self.highest.insert(chain_kind, at);
                 self.in_hand.push((advance, release));
             }

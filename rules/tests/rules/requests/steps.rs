@@ -1,7 +1,7 @@
 //! Generates the steps of random histories.
 
 use proptest::prelude::*;
-use rules::command::{Advance, Edit, Enrollment, ImportedWatermark, OperatorCommand};
+use rules::command::{Action, Advance, Edit, Enrollment, ImportedWatermark, OperatorCommand};
 use rules::state::{Chains, Policy, SignatureMode};
 use tezos::{ChainId, Kind};
 
@@ -11,7 +11,8 @@ use super::{CHAIN, MOST, OTHER_CHAIN, enrollment, hash, level, level_round, list
 /// repeated, late or outdated one is a step that comes later.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    Ask(Advance),
+    /// Requests a grant, with either of the modes that a leader can propose.
+    Ask(Action),
     /// Signs the oldest grants except `skip`, and releases the signatures according to the
     /// signature mode of the key. A signer that is not deterministic adds `noise` to them.
     Finish {
@@ -61,13 +62,24 @@ impl Command {
 
 pub(crate) fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        10 => (chain(), kind(), any_level(), round(), 0..3u8).prop_map(|(chain, kind, l, r, of)| {
-            Step::Ask(Advance { key: hash(), chain, kind, level_round: level_round(l, r), digest: message(of) })
+        10 => (advance(), any::<bool>()).prop_map(|(advance, is_deterministic)| match is_deterministic {
+            true => Step::Ask(Action::AdvanceDeterministic { baker: None, advance }),
+            false => Step::Ask(Action::Advance(advance)),
         }),
         6 => (0..4usize, 0..3u8).prop_map(|(skip, noise)| Step::Finish { skip, noise }),
         4 => (prop::bool::weighted(0.2), command()).prop_map(|(stale, what)| Step::Command { stale, what }),
         1 => prop_oneof![0..2000u32, Just(u32::MAX)].prop_map(|seconds| Step::Pass { seconds }),
     ]
+}
+
+fn advance() -> impl Strategy<Value = Advance> {
+    (chain(), kind(), any_level(), round(), 0..3u8).prop_map(|(chain, kind, level, round, payload)| Advance {
+        key: hash(),
+        chain,
+        kind,
+        level_round: level_round(level, round),
+        digest: message(payload),
+    })
 }
 
 fn command() -> impl Strategy<Value = Command> {
@@ -104,7 +116,7 @@ fn kind() -> impl Strategy<Value = Kind> {
 }
 
 pub(crate) fn release() -> impl Strategy<Value = SignatureMode> {
-    prop_oneof![Just(SignatureMode::Deterministic), Just(SignatureMode::Recorded)]
+    prop_oneof![Just(SignatureMode::Deterministic), Just(SignatureMode::Recorded), Just(SignatureMode::Auto)]
 }
 
 fn any_level() -> impl Strategy<Value = u32> {
