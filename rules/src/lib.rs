@@ -6,6 +6,7 @@
 
 mod apply;
 pub mod command;
+pub mod log_format;
 pub mod lost_cluster;
 pub mod member;
 pub mod mutant;

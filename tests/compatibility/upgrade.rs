@@ -43,7 +43,7 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
         shows(&world, 1, "/nodes", r#""log_format":2"#).await;
         restart(&mut world, id, Path::new(quorate())).await;
     }
-    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
     a.ask(Kind::Attestation, (2, 0), 0).await.signature();
     assert!(b.ask(Kind::Preattestation, (2, 1), 1).await.conflict().contains("waits for baker"));
 }
@@ -51,22 +51,36 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
 #[tokio::test]
 #[ignore = "needs earlier releases"]
 async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
-    let earlier = release_build("9c812f83");
-    let mut world = World::create(Plan { program: earlier.clone(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await;
+    let world = upgrade_and_roll_back(&release_build("9c812f83"), 3).await;
+    shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
+async fn an_upgrade_from_0_6_0_can_be_rolled_back_under_load_r34() {
+    upgrade_and_roll_back(&release_build("31c1fa0"), 2).await;
+}
+
+async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
+    let mut world = World::create(Plan { program: earlier.to_owned(), ..plan(&[Curve::Ed25519]) }, |_node| {}).await;
     let signed = Arc::<AtomicUsize>::default();
     let stop = Arc::<AtomicBool>::default();
     let seen = (Arc::clone(&world.checker), world.key(Curve::Ed25519));
     let baker = tokio::spawn(bake(world.client(&[1, 2, 3]), seen, Arc::clone(&signed), Arc::clone(&stop)));
 
-    for program in [Path::new(quorate()), &earlier] {
+    for program in [Path::new(quorate()), earlier] {
         for id in 1..=3 {
             restart(&mut world, id, program).await;
             more(&signed, 20).await;
         }
-        shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+        if program != earlier {
+            shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+            shows(&world, 1, "/nodes", &format!(r#""active_log_format":{format}"#)).await;
+        }
     }
     stop.store(true, Ordering::Relaxed);
     baker.await.unwrap();
+    world
 }
 
 #[tokio::test]

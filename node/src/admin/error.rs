@@ -4,9 +4,10 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use raft_store::replica::CommitError;
-use rules::command::Refusal;
+use rules::command::{AUTO_FORMAT, Refusal};
 
 use super::types::ErrorBody;
+use crate::cluster::ProposeError;
 use crate::exit::ExitError;
 
 /// An HTTP status and an error text.
@@ -49,6 +50,20 @@ impl From<CommitError> for ApiError {
             CommitError::Stopped { .. } => "see the log of this node, and run the command on another node",
         };
         Self::new(StatusCode::BAD_GATEWAY, format!("{unavailable}; {next}"))
+    }
+}
+
+impl From<ProposeError> for ApiError {
+    fn from(error: ProposeError) -> Self {
+        let text = match error {
+            ProposeError::Commit(error) => return error.into(),
+            ProposeError::Format { format: AUTO_FORMAT, reason } => format!(
+                "refused: `auto` signatures require a version newer than 0.7.0 on every node, but {reason}, \
+                 or use `--signatures recorded`"
+            ),
+            ProposeError::Format { .. } => format!("refused: {error}"),
+        };
+        Self::new(StatusCode::CONFLICT, text)
     }
 }
 

@@ -35,6 +35,9 @@ use crate::peers::invitation::Invitation;
 use crate::request::SignerRequest;
 use crate::request::reply::{Known, Reply};
 
+/// How long a key listing waits for the first status message of each voter.
+const PEER_STATUS_WAIT: Duration = Duration::from_secs(1);
+
 /// Binds the socket for this user only.
 ///
 /// It replaces the socket of an earlier run. The caller has locked the data directory, so no other
@@ -99,9 +102,12 @@ async fn note_drill(State(admin): State<Arc<Admin>>, Json(has_failed): Json<bool
 }
 
 async fn keys(State(admin): State<Arc<Admin>>) -> Json<KeyReports> {
-    if admin.cluster.replica().is_some() {
-        // Another node may just have changed a key. Without a majority, old keys are better than none.
-        admin.is_up_to_date(admin.cluster.deadline()).await;
+    // Another node may just have changed a key. Without a majority, old keys are better than none.
+    if let Some(replica) = admin.cluster.replica()
+        && admin.is_up_to_date(admin.cluster.deadline()).await
+    {
+        // The default signature mode shouldn't depend on how soon after a bootstrap a key is enrolled.
+        admin.cluster.wait_for_format_support(replica, AUTO_FORMAT, after(PEER_STATUS_WAIT)).await.ok();
     }
     Json(key_reports::of(&admin))
 }
@@ -145,23 +151,6 @@ async fn set_address(
     Ok(Json(()))
 }
 
-/// Switches to the log format of automatic keys. This must come first, because an older node shuts
-/// down at an entry that it can't read, even one that the rules would refuse.
-async fn activate_auto_format(admin: &Admin) -> Result<(), ApiError> {
-    if admin.cluster.uses_format(AUTO_FORMAT) {
-        return Ok(());
-    }
-    if !admin.cluster.supports_format(AUTO_FORMAT) {
-        let text = "refused: `auto` signatures require a version newer than 0.7.0 on every node; upgrade and start \
-                    all nodes, or use `--signatures recorded`";
-        return Err(ApiError::new(StatusCode::CONFLICT, text.to_owned()));
-    }
-
-    let committed = admin.cluster.propose(OperatorCommand::Format { format: AUTO_FORMAT }, admin.deadline()).await?;
-    tracing::info!(format = AUTO_FORMAT, entry = %committed.entry, "the nodes use a new log format");
-    Ok(())
-}
-
 async fn propose(
     State(admin): State<Arc<Admin>>,
     Json(command): Json<OperatorCommand>,
@@ -170,9 +159,6 @@ async fn propose(
         return Err(ApiError::no_cluster());
     }
     checks::check(&admin, &command).await.map_err(|what| ApiError::new(StatusCode::CONFLICT, what))?;
-    if command.sets_auto_mode() {
-        activate_auto_format(&admin).await?;
-    }
     let text = command.to_string();
     let committed = admin.cluster.propose(command, admin.deadline()).await?;
     tracing::info!(

@@ -1,81 +1,155 @@
-//! Upgrades the log format once every voter can read a newer one.
+//! Activates a log format once a feature [needs](rules::log_format) it and every node can read it.
 //!
-//! A cluster can't be downgraded to a version that doesn't read its format. So the leader adopts
-//! only the formats that 0.7.0 adopts too, and a newer one waits for a command that needs it.
+//! A node shuts down at an entry that it can't read, even one that the rules would refuse, so
+//! activating a format rules out a downgrade to any version without it.
 
-use raft_store::replica::Replica;
-use rules::command::{BAKERS_FORMAT, OperatorCommand};
+use std::collections::BTreeMap;
+
+use raft_store::replica::{CommitError, Committed, Replica};
+use rules::command::{FORMAT, OperatorCommand};
+use rules::log_format::{INITIAL_FORMAT, needed_by_command, needed_by_state};
+use tokio::time::{Instant, sleep_until};
 
 use super::requests::after;
-use super::{Cluster, Context};
+use super::{Cluster, Context, ProposeError};
+
+/// Why a log format can't be activated.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum FormatUnavailable {
+    /// This node has reported that it can't read the format.
+    #[error("node {0} runs an older version; upgrade it")]
+    Outdated(u64),
+    /// This voter has sent no status message since the local node started.
+    #[error("node {0} is unreachable, so its version is unknown; start or replace it")]
+    Unreported(u64),
+}
 
 impl Cluster {
-    pub(crate) fn uses_format(&self, format: u16) -> bool {
-        self.replica().is_some_and(|replica| replica.state().format >= format)
-    }
-
-    /// Returns whether `format` is in use, or every other member has reported that it can read it.
+    /// Returns whether `format` is active or could be activated now.
     pub(crate) fn supports_format(&self, format: u16) -> bool {
-        if self.uses_format(format) {
-            return true;
+        self.replica().is_some_and(|replica| check_support(&self.0.context, replica, format).is_ok())
+    }
+
+    /// Checks that `format` is active or can be activated. Waits until `deadline` for missing status
+    /// messages, which may still be on their way after a bootstrap or restart.
+    pub(crate) async fn wait_for_format_support(
+        &self,
+        replica: &Replica,
+        format: u16,
+        deadline: Instant,
+    ) -> Result<(), FormatUnavailable> {
+        let context = &self.0.context;
+        loop {
+            let support = check_support(context, replica, format);
+            if !matches!(support, Err(FormatUnavailable::Unreported(_))) || Instant::now() >= deadline {
+                return support;
+            }
+            sleep_until(after(context.times.heartbeat).min(deadline)).await;
+        }
+    }
+
+    /// Activates the format that `command` needs.
+    ///
+    /// **Invariant:** a second baker is authorized without format 3 only if a node is known to be
+    /// too old for it. The format must come first, because that command records what the first baker
+    /// has already received.
+    pub(super) async fn activate_format_for(
+        &self,
+        command: &OperatorCommand,
+        deadline: Instant,
+    ) -> Result<(), ProposeError> {
+        // Until there is a leader, this node may not know the members.
+        let (raft_node, _) = self.raft_node_and_leader(deadline).await?;
+        let replica = &raft_node.replica;
+        let format = needed_by_command(&replica.state(), command);
+        let is_active = |format| format <= replica.state().format.max(INITIAL_FORMAT);
+        if is_active(format) {
+            return Ok(());
         }
 
-        let view = self.0.context.view.borrow();
-        let reads_format = |id: &u64| {
-            let hello = view.peers.get(id).and_then(|peer| peer.hello.as_ref());
-            Some(*id) == view.me || hello.is_some_and(|hello| hello.formats.contains(&format))
-        };
-        !view.members.is_empty() && view.members.keys().all(reads_format)
+        match self.wait_for_format_support(replica, format, deadline).await {
+            Ok(()) => {
+                let result = self.commit(OperatorCommand::Format { format }, deadline).await;
+                log_activation(format, &result);
+                result.map(drop).map_err(ProposeError::from)
+            }
+            // The older node can read the command, and the leader activates the format after the upgrade.
+            Err(FormatUnavailable::Outdated(_)) if is_active(command.format()) => Ok(()),
+            Err(reason) => Err(ProposeError::Format { format, reason }),
+        }
     }
 }
 
-pub(super) async fn agree_on_format(context: &Context, replica: &Replica) {
-    let agreed = replica.state().format;
-    let voters: Vec<_> = {
-        let view = context.view.borrow();
-        let formats = |id: &u64| {
-            if Some(*id) == view.me {
-                return (1..=BAKERS_FORMAT).collect();
-            }
-            let hello = view.peers.get(id).and_then(|peer| peer.hello.as_ref());
-            hello.map(|hello| hello.formats.clone()).unwrap_or_default()
-        };
-        view.voters.iter().map(formats).collect()
-    };
-    if let Some(format) = next_format(agreed, &voters).filter(|format| *format <= BAKERS_FORMAT) {
-        let deadline = after(context.times.deadline);
-        match replica.propose(OperatorCommand::Format { format }, deadline).await {
-            Ok(committed) => {
-                tracing::info!(format, entry = %committed.entry, "the nodes use a new log format")
-            }
-            Err(error) => tracing::info!(format, %error, "the new log format is not committed yet"),
-        }
+/// Activates a format that the state already needs, once the last node is upgraded. Only for the leader.
+pub(super) async fn activate_pending_format(context: &Context, replica: &Replica) {
+    let active = replica.state().format;
+    let needed = needed_by_state(&replica.state());
+    let is_ready = |format: &u16| *format > active && check_support(context, replica, *format).is_ok();
+
+    // A converted state leaves format 0 even while a later format has to wait.
+    if let Some(format) = [needed, INITIAL_FORMAT].into_iter().find(is_ready) {
+        let result = replica.propose(OperatorCommand::Format { format }, after(context.times.deadline)).await;
+        log_activation(format, &result);
     }
 }
 
-/// Returns the format to propose, if there is one above `agreed` that every voter can read.
-/// `voters` has the formats of each voter. It has none of a voter that has sent no hello.
-fn next_format(agreed: u16, voters: &[Vec<u16>]) -> Option<u16> {
-    let new = voters.first()?.iter().filter(|format| **format > agreed);
-    let common = new.filter(|format| voters.iter().all(|formats| formats.contains(format)));
-    common.copied().max()
+fn log_activation(format: u16, result: &Result<Committed, CommitError>) {
+    match result {
+        Ok(committed) => tracing::info!(format, entry = %committed.entry, "the nodes use a new log format"),
+        Err(error) => tracing::info!(format, %error, "the new log format is not committed yet"),
+    }
+}
+
+fn check_support(context: &Context, replica: &Replica, format: u16) -> Result<(), FormatUnavailable> {
+    if replica.state().format >= format {
+        return Ok(());
+    }
+
+    let view = context.view.borrow();
+    if view.voters.is_empty() {
+        return Err(FormatUnavailable::Unreported(replica.node_id()));
+    }
+
+    let own_formats = Vec::from_iter(INITIAL_FORMAT..=FORMAT);
+    let mut reports = BTreeMap::new();
+    for id in view.members.keys().chain(&view.voters) {
+        let hello = view.peers.get(id).and_then(|peer| peer.hello.as_ref());
+        // An unreachable joining node doesn't count, because it can't become a voter without the format.
+        if hello.is_some() || view.voters.contains(id) {
+            reports.insert(*id, hello.map(|hello| hello.formats.as_slice()));
+        }
+    }
+    reports.insert(replica.node_id(), Some(own_formats.as_slice()));
+    check_reports(format, &reports)
+}
+
+/// Checks the formats that each node has reported. An outdated node takes precedence over a missing
+/// report, because waiting wouldn't help.
+fn check_reports(format: u16, reports: &BTreeMap<u64, Option<&[u16]>>) -> Result<(), FormatUnavailable> {
+    let mut support = Ok(());
+    for (id, formats) in reports {
+        match formats {
+            Some(formats) if formats.contains(&format) => {}
+            Some(_) => return Err(FormatUnavailable::Outdated(*id)),
+            None => support = Err(FormatUnavailable::Unreported(*id)),
+        }
+    }
+    support
 }
 
 #[cfg(test)]
 mod tests {
+    use super::FormatUnavailable::{Outdated, Unreported};
     use super::*;
 
     #[test]
     fn a_format_needs_every_voter() {
-        let next = |agreed, voters: &[&[u16]]| {
-            let voters: Vec<_> = voters.iter().map(|formats| formats.to_vec()).collect();
-            next_format(agreed, &voters)
-        };
-        assert_eq!(next(1, &[&[1, 2], &[1, 2], &[1, 2]]), Some(2));
-        assert_eq!(next(1, &[&[1, 2], &[1], &[1, 2]]), None);
-        assert_eq!(next(1, &[&[1, 2, 3], &[2], &[1, 2]]), Some(2));
-        assert_eq!(next(1, &[&[1, 2], &[], &[1, 2]]), None, "no hello yet");
-        assert_eq!(next(2, &[&[1, 2], &[1, 2]]), None, "already agreed");
-        assert_eq!(next(1, &[]), None);
+        let check = |format, voters: [Option<&[u16]>; 3]| check_reports(format, &(1..).zip(voters).collect());
+        assert_eq!(check(2, [Some(&[1, 2]), Some(&[1, 2]), Some(&[1, 2])]), Ok(()));
+        assert_eq!(check(2, [Some(&[1, 2]), Some(&[1]), Some(&[1, 2])]), Err(Outdated(2)));
+        assert_eq!(check(2, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]), Ok(()));
+        assert_eq!(check(3, [Some(&[1, 2, 3]), Some(&[2]), Some(&[1, 2])]), Err(Outdated(2)));
+        assert_eq!(check(2, [Some(&[1, 2]), None, Some(&[1, 2])]), Err(Unreported(2)));
+        assert_eq!(check(2, [Some(&[1, 2]), None, Some(&[1])]), Err(Outdated(3)));
     }
 }

@@ -8,15 +8,15 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raft_store::codec::{self, CodecError};
 use raft_store::replica::{CommitError, Committed, Replica};
-use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
+use rules::command::OperatorCommand;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 use tezos::printed::line;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::member::RaftNode;
-use super::{Cluster, NodeShares, View};
+use super::{Cluster, FormatUnavailable, NodeShares, View};
 use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
@@ -25,6 +25,22 @@ use crate::request::{PartRequest, Parts, SignerRequest};
 
 /// The maximum time that a node may spend on a request of another one.
 const REMAINING_MAX: Duration = Duration::from_secs(60);
+
+/// Why an operator's command is not known to be committed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProposeError {
+    /// The command wasn't proposed, because the log format that it needs can't be activated.
+    #[error("this change needs log format {format} on every node, but {reason}")]
+    Format {
+        /// The format.
+        format: u16,
+        /// The node that prevents it.
+        reason: FormatUnavailable,
+    },
+    /// The commit failed, or its outcome is unknown.
+    #[error(transparent)]
+    Commit(#[from] CommitError),
+}
 
 /// A request to another node.
 #[derive(Deserialize, Serialize)]
@@ -134,12 +150,17 @@ impl Cluster {
 
     /// Commits an operator's command, on this node or through the leader, and applies it here: a
     /// later request to this node sees it. (A node that is cut off meanwhile returns at the
-    /// deadline.)
+    /// deadline.) If the command needs a newer log format, that is activated first.
     ///
     /// # Errors
     /// Returns an error if the command is not known to be committed. It names a generation, so it
     /// may be sent again.
-    pub async fn propose(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, CommitError> {
+    pub async fn propose(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, ProposeError> {
+        self.activate_format_for(&command, deadline).await?;
+        Ok(self.commit(command, deadline).await?)
+    }
+
+    pub(super) async fn commit(&self, command: OperatorCommand, deadline: Instant) -> Result<Committed, CommitError> {
         let mut view = self.view();
         loop {
             let (raft_node, leader) = self.raft_node_and_leader(deadline).await?;
@@ -159,12 +180,6 @@ impl Cluster {
                     let moved = |view: &View| view.leader.is_some_and(|now| now != leader);
                     let pause = after(self.0.context.times.heartbeat).min(deadline);
                     timeout_at(pause, view.wait_for(moved)).await.ok();
-                }
-                // A new cluster agrees on the newest format as soon as all its nodes know each other.
-                Ok(Committed { outcome: ApplyOutcome::Refused(Refusal::FormatNotAgreed { .. }), .. })
-                    if Instant::now() < deadline =>
-                {
-                    sleep(self.0.context.times.heartbeat).await
                 }
                 Ok(committed) => {
                     let index = committed.entry.index;
@@ -197,7 +212,7 @@ impl Cluster {
         }
     }
 
-    async fn raft_node_and_leader(&self, deadline: Instant) -> Result<(&RaftNode, u64), CommitError> {
+    pub(super) async fn raft_node_and_leader(&self, deadline: Instant) -> Result<(&RaftNode, u64), CommitError> {
         let leader = self.wait_for_leader(deadline).await;
         let raft_node = self.0.context.joined().ok().zip(leader);
         raft_node.ok_or(CommitError::NotLeader { leader: None })

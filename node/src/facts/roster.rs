@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rules::command::BAKERS_FORMAT;
 use rules::names::{Address, NodeName};
 use rules::state::{Chains, KeyRole};
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,11 @@ pub struct Roster {
     pub https: bool,
     /// The time limit of a request.
     pub deadline_ms: u64,
-    /// The log format that the nodes have agreed on.
+    /// The log format that a baker can rely on. Released clients require 3 before they connect a
+    /// second baker, so formats up to 3 count as soon as the cluster can activate them on demand.
     pub log_format: u16,
+    /// The log format in use. Versions up to 0.7.0 don't report it.
+    pub active_log_format: Option<u16>,
     /// The enabled keys.
     pub keys: Vec<RosterKey>,
 }
@@ -128,11 +132,15 @@ impl Observer {
                 attested_s: key.signed.get(&Kind::Attestation).map(|(_, age_s)| *age_s),
             }
         };
+
+        let active_log_format = self.cluster.replica().map_or(0, |replica| replica.state().format);
+        let on_demand = (active_log_format..=BAKERS_FORMAT).rfind(|format| self.cluster.supports_format(*format));
         Roster {
             nodes: nodes.into_iter().map(|(_, node)| node).collect(),
             https: config.signer.tls.is_some(),
             deadline_ms: milliseconds(config.times.deadline),
-            log_format: self.cluster.replica().map_or(0, |replica| replica.state().format),
+            log_format: on_demand.unwrap_or(active_log_format),
+            active_log_format: Some(active_log_format),
             keys: facts.enrolled.values().filter(|key| key.enabled).map(key).collect(),
         }
     }

@@ -188,23 +188,10 @@ impl Proposal {
     /// new format with commands of the old one.
     pub fn format(&self) -> u16 {
         match &self.action {
-            Action::Command(command) if command.sets_auto_mode() => AUTO_FORMAT,
-            Action::AdvanceDeterministic { .. } => AUTO_FORMAT,
-            Action::Advance(_)
-            | Action::Record(_)
-            | Action::Permit(_)
-            | Action::Command(
-                OperatorCommand::Enroll(_)
-                | OperatorCommand::Edit { .. }
-                | OperatorCommand::Disable { .. }
-                | OperatorCommand::Enable { .. }
-                | OperatorCommand::RaiseWatermark { .. }
-                | OperatorCommand::Format { .. }
-                | OperatorCommand::ChangeNodes { .. }
-                | OperatorCommand::BackedUp { .. },
-            ) => 1,
-            Action::Command(OperatorCommand::LostCluster { .. }) => 2,
+            Action::Advance(_) | Action::Record(_) | Action::Permit(_) => 1,
             Action::AdvanceFor { .. } => BAKERS_FORMAT,
+            Action::AdvanceDeterministic { .. } => AUTO_FORMAT,
+            Action::Command(command) => command.format(),
         }
     }
 }
@@ -222,10 +209,21 @@ impl Action {
 }
 
 impl OperatorCommand {
-    /// Returns whether the command gives a key [`SignatureMode::Auto`].
-    pub fn sets_auto_mode(&self) -> bool {
-        matches!(self, Self::Enroll(enrollment) if enrollment.policy.signatures == SignatureMode::Auto)
-            || matches!(self, Self::Edit { edit, .. } if edit.signatures == Some(SignatureMode::Auto))
+    /// Returns the oldest format that can express this command.
+    pub fn format(&self) -> u16 {
+        match self {
+            Self::Enroll(enrollment) if enrollment.policy.signatures == SignatureMode::Auto => AUTO_FORMAT,
+            Self::Edit { edit, .. } if edit.signatures == Some(SignatureMode::Auto) => AUTO_FORMAT,
+            Self::LostCluster { .. } => 2,
+            Self::Enroll(_)
+            | Self::Edit { .. }
+            | Self::Disable { .. }
+            | Self::Enable { .. }
+            | Self::RaiseWatermark { .. }
+            | Self::Format { .. }
+            | Self::ChangeNodes { .. }
+            | Self::BackedUp { .. } => 1,
+        }
     }
 
     /// Returns the key that the command changes, if there is one.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::history::{Action, Event, OperatorReply};
-use node::cluster::OutstandingGrants;
+use node::cluster::{OutstandingGrants, ProposeError};
 use raft_store::replica::{CommitError, Committed};
 use rules::command::{ApplyOutcome, OperatorCommand, Refusal};
 use tokio::time::{Instant, sleep};
@@ -150,7 +150,9 @@ impl CommandSender {
         match committed.await {
             Some(Ok(Committed { outcome: ApplyOutcome::Refused(refusal), .. })) => Reply::Refused(refusal),
             Some(Ok(committed)) => Reply::Committed(committed),
-            None | Some(Err(CommitError::NotLeader { .. })) => Reply::Missing,
+            None | Some(Err(ProposeError::Format { .. } | ProposeError::Commit(CommitError::NotLeader { .. }))) => {
+                Reply::Missing
+            }
             Some(Err(_unknown)) => Reply::Unknown,
         }
     }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use self::backoff::Backoff;
 use self::demand::Demand;
 use self::policy::{Decision, Reason, Situation};
-use super::log_format::agree_on_format;
+use super::log_format::activate_pending_format;
 use super::member::RaftNode;
 use super::{Context, LeaderMonitor, View};
 use crate::peers::peer_table::Liveness;
@@ -88,7 +88,7 @@ pub(super) async fn run(leadership: Arc<Leadership>, raft_node: Arc<RaftNode>) {
                 tracing::info!(to, "transferring leadership because {reason}");
                 leadership.start_transfer(&raft_node, to).await;
             }
-            None => agree_on_format(context, &raft_node.replica).await,
+            None => activate_pending_format(context, &raft_node.replica).await,
         }
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use raft_store::data_dir::{DataDir, DataDirError};
 use raft_store::replica::GrantDecision;
-use rules::command::BAKERS_FORMAT;
 use tokio::time::timeout;
 
 use super::world::{PATIENCE, World, count_a_boot};
@@ -61,10 +60,7 @@ async fn a_wiped_node_neither_votes_nor_wins_r10() {
 async fn a_copy_beside_the_original_is_not_trusted_r11() {
     let mut world = World::enrolled().await;
     // A copy without the last entries would be refused for that reason.
-    let has_all = |_: &View| {
-        let state = world.nodes[&3].replica().unwrap().state();
-        state.format == BAKERS_FORMAT && !state.keys.is_empty()
-    };
+    let has_all = |_: &View| !world.nodes[&3].replica().unwrap().state().keys.is_empty();
     world.sees(3, "all entries", has_all).await;
     world.stop(3).await;
     let copy = world.copy(3, "copy");

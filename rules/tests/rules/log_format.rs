@@ -1,0 +1,56 @@
+//! The log format that a state or command needs.
+
+use rules::command::{Edit, OperatorCommand};
+use rules::log_format::{needed_by_command, needed_by_state};
+use rules::state::SignatureMode;
+
+use crate::requests::bakers::authorize;
+use crate::requests::{Agreed, enrollment, hash};
+
+fn needed_by_edit(agreed: &Agreed, edit: Edit) -> u16 {
+    needed_by_command(&agreed.state, &OperatorCommand::Edit { key: hash(), generation: 1, edit: Box::new(edit) })
+}
+
+#[test]
+fn a_command_needs_only_the_format_of_its_features_r36() {
+    let auto = |edit| Edit { signatures: Some(SignatureMode::Auto), ..edit };
+    let cases = [
+        (Edit::default(), 1),
+        (authorize("A"), 1),
+        (authorize("AA"), 1),
+        (authorize("AB"), 3),
+        (auto(Edit::default()), 4),
+        (auto(authorize("AB")), 4),
+    ];
+
+    for (edit, format) in cases {
+        assert_eq!(needed_by_edit(&Agreed::with(enrollment()), edit.clone()), format, "{edit:?}");
+
+        let mut enrollment = enrollment();
+        enrollment.policy = edit.applied_to(enrollment.policy);
+        let enroll = OperatorCommand::Enroll(Box::new(enrollment));
+        assert_eq!(needed_by_command(&Agreed::empty().state, &enroll), format, "{enroll:?}");
+    }
+}
+
+#[test]
+fn revoking_a_baker_needs_no_new_format() {
+    let mut agreed = Agreed::with(enrollment());
+    agreed.edit(authorize("ABC"));
+    assert_eq!(needed_by_edit(&agreed, authorize("AB")), 1);
+}
+
+#[test]
+fn an_upgraded_state_needs_format_3_only_for_several_bakers_r36() {
+    let mut agreed = Agreed::with(enrollment());
+    agreed.state.format = 0;
+    agreed.edit(authorize("AA"));
+    assert_eq!(needed_by_state(&agreed.state), 1);
+
+    agreed.edit(authorize("AB"));
+    assert_eq!(needed_by_state(&agreed.state), 3);
+
+    // Enabling the key must not open a window without the protection.
+    agreed.command(OperatorCommand::Disable { key: hash(), generation: agreed.generation() });
+    assert_eq!(needed_by_state(&agreed.state), 3);
+}
