@@ -101,6 +101,8 @@ fn three_commands_make_a_cluster() {
     setup.play(BOTH).play("«yes»").ends(0, READY);
 
     site.run(1, "setup").ends(0, READY);
+    let keys = site.script(1, "key list --json").unwrap();
+    assert!(keys.contains(r#""auto_signatures":"#), "{keys}");
     site.run(2, &line).ends(0, "This machine is n2 already. Nothing was changed.");
     let served = site.sh(1, "curl --noproxy '*' -f http://10.0.0.3:7201/haproxy.cfg").unwrap();
     assert!(served.contains(&site.real("server n2 10.0.0.2:6732 check port 7201")), "{served}");

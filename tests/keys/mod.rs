@@ -1,6 +1,7 @@
 //! Keys, their keystores, and the commands for them.
 
 mod apply;
+mod auto_mode;
 mod devices;
 mod hsm_crashes;
 mod hsm_faults;

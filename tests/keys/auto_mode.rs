@@ -1,0 +1,149 @@
+//! The automatic signature mode, and the activation of the log formats that keys need.
+
+use std::fs;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use cli::dev::config::Plan;
+use node::admin::KeyPolicyReport;
+use rules::state::SignatureMode;
+use test_kit::wait_for;
+use tezos::{Curve, Kind, PublicKey, SecretKey};
+
+use super::migrate::imported;
+use super::two_bakers::{Baker, shows};
+use crate::support::new_node::NewNode;
+use crate::support::world::{CHAIN, PATIENCE, World, attestation, level_round, plan};
+
+#[tokio::test]
+async fn enroll_and_apply_default_to_auto_even_after_a_node_fails() {
+    let mut world = World::with(&[Curve::Ed25519], "recorded", "").await;
+    let existing = world.key(Curve::Ed25519);
+    let enrolled = imported(&world, Curve::P256).await;
+    let applied = imported(&world, Curve::Ed25519).await;
+    world.kill(3);
+    world.insist(&[1], &existing, &attestation(&existing, level_round(1, 0), 0)).await.signature();
+
+    enroll(&world, &enrolled).await;
+    let file = world.dir().join("keys.toml");
+    let declare = |key| format!("[[key]]\npublic_key = \"{key}\"\nchains = {{ {CHAIN} = 7 }}\n");
+    fs::write(&file, [&existing, &enrolled, &applied].map(declare).concat()).unwrap();
+    world.quorate(2, &["key", "apply", file.to_str().unwrap(), "--yes"]).await;
+
+    assert_eq!(report(&world, &existing).await.policy.signatures, SignatureMode::Recorded);
+    for key in [&enrolled, &applied] {
+        assert_eq!(report(&world, key).await.policy.signatures, SignatureMode::Auto);
+        world.insist(&[1], key, &attestation(key, level_round(7, 0), 0)).await.signature();
+    }
+}
+
+#[tokio::test]
+async fn a_recovered_key_stays_automatic_r39() {
+    let mut world = World::with(&[Curve::Ed25519], "auto", "").await;
+    let backups = world.dir().join("backups");
+    world.quorate(1, &["watermarks", "export", "--out", backups.to_str().unwrap()]).await;
+    let backup = fs::read_dir(backups).unwrap().next().unwrap().unwrap().path();
+    (1..=3).for_each(|id| world.kill(id));
+
+    let new = NewNode::start(11, world.dir(), &world.node(1).data_dir().join("keys"), &[]).await;
+    new.runs(&["cluster", "bootstrap", "--single", &new.member]).await;
+    let first_level = format!("--first-level={CHAIN}=500");
+    new.runs(&["cluster", "recover", "--yes", &first_level, "--watermarks", backup.to_str().unwrap()]).await;
+
+    let list = new.runs(&["key", "list", "--json"]).await;
+    assert!(list.contains(r#""auto_signatures":"#), "{list}");
+}
+
+#[tokio::test]
+async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let roster = shows(&world, 1, "/nodes", r#""log_format":3"#).await;
+    assert!(roster.contains(r#""active_log_format":1"#), "{roster}");
+
+    let [first, second] = Baker::two(&world, Curve::Ed25519).await;
+    first.ask(Kind::Attestation, (1, 0), 0).await.signature();
+    assert!(second.ask(Kind::Preattestation, (1, 1), 1).await.conflict().contains("waits for baker"));
+    shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
+
+    enroll(&world, &imported(&world, Curve::P256).await).await;
+    shows(&world, 1, "/nodes", r#""active_log_format":4"#).await;
+}
+
+#[tokio::test]
+async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36() {
+    let mut world = World::with(&[Curve::Ed25519], "recorded", "times.operator_deadline_ms = 4000").await;
+    let existing = world.key(Curve::Ed25519);
+    let key = imported(&world, Curve::P256).await;
+    world.kill(3);
+    world.kill(1);
+    world.start(1);
+    world.insist(&[1], &existing, &attestation(&existing, level_round(1, 0), 0)).await.signature();
+
+    enroll(&world, &key).await;
+    assert_eq!(report(&world, &key).await.policy.signatures, SignatureMode::Recorded);
+
+    let hash = key.hash().to_string();
+    let authorize = || format!("--authorized-key={}", SecretKey::generate(Curve::Ed25519).unwrap().public_key());
+    let add_bakers = ["key", "edit", &hash, &authorize(), &authorize(), "--yes"];
+    let (succeeded, output) = world.said(1, &add_bakers).await;
+    assert!(!succeeded && output.contains("node 3 is unreachable"), "{output}");
+    shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;
+
+    world.start(3);
+    world.ready().await;
+    world.quorate(1, &add_bakers).await;
+    shows(&world, 1, "/nodes", r#""active_log_format":3"#).await;
+}
+
+#[tokio::test]
+#[ignore = "needs SoftHSM"]
+async fn an_automatic_key_moves_into_a_token_without_an_edit_r31() {
+    let plan = Plan { signatures: "auto", tokens: vec![1, 2, 3], ..plan(&[Curve::Ed25519]) };
+    let mut world = World::create(plan, |_node| {}).await;
+    let secret = SecretKey::generate(Curve::P256).unwrap();
+    let key = secret.public_key();
+    let file = world.dir().join("secret");
+    fs::write(&file, &*secret.reveal()).unwrap();
+    let import = |keystore| ["key", "import", "--file", file.to_str().unwrap(), "--keystore", keystore];
+    for id in 1..=3 {
+        world.quorate(id, &import("1")).await;
+    }
+    enroll(&world, key).await;
+
+    let level = AtomicU32::new(1);
+    sign_until(&world, key, &level, SignatureMode::Deterministic).await;
+    for id in 1..=3 {
+        world.quorate(id, &import("2")).await;
+        fs::remove_file(world.node(id).data_dir().join(format!("keys/{}.key", key.hash()))).unwrap();
+        world.kill(id);
+        world.start(id);
+        world.ready().await;
+        world.can_sign(id, std::slice::from_ref(key)).await;
+        sign_until(&world, key, &level, SignatureMode::Recorded).await;
+    }
+    assert_eq!(report(&world, key).await.generation, 1);
+}
+
+/// Signs new levels until one is granted in `mode`. Every node must return the same signature for each.
+async fn sign_until(world: &World, key: &PublicKey, level: &AtomicU32, mode: SignatureMode) {
+    let sign = || async {
+        let message = attestation(key, level_round(level.fetch_add(1, Ordering::Relaxed), 0), 0);
+        let signature = world.insist(&[1], key, &message).await.signature();
+        for id in [2, 3] {
+            assert_eq!(world.insist(&[id], key, &message).await.signature(), signature);
+        }
+
+        let watermarks = report(world, key).await.watermarks;
+        let is_recorded = watermarks.iter().any(|watermark| watermark.signature.is_some());
+        if is_recorded == (mode == SignatureMode::Recorded) { Ok(()) } else { Err(format!("{watermarks:?}")) }
+    };
+    wait_for(&format!("a signature in mode {mode:?}"), PATIENCE, sign).await.unwrap();
+}
+
+async fn enroll(world: &World, key: &PublicKey) {
+    world.quorate(1, &["key", "enroll", &key.to_string(), "--any-chain-from", "0", "--yes"]).await;
+}
+
+async fn report(world: &World, key: &PublicKey) -> KeyPolicyReport {
+    let reports = world.cluster.key_reports(1).await.unwrap();
+    reports.into_iter().find(|report| report.public_key == *key).unwrap().enrolled.unwrap()
+}
