@@ -1,6 +1,9 @@
 //! Recorded signatures: only the first one is released, whatever fails (P2, R14). The signer makes
 //! a different signature each time, as most HSMs do.
 
+use tezos::SecretKey;
+use tezos::authentication::authentication_message;
+
 use super::*;
 
 async fn hsm_cluster() -> (World, TestSigner) {
@@ -159,4 +162,85 @@ async fn no_fault_releases_a_second_signature_p2() {
         assert!(signatures.len() >= 3, "round {round}: {replies:?}");
         assert!(signatures.iter().all(|other| *other == signatures[0]), "round {round}");
     }
+}
+
+/// Lets a request to a single-node cluster time out while its signature is being committed, and leaves the disk stalled.
+async fn leave_commit_overdue(world: &World, hsm: &TestSigner, request: SignerRequest) {
+    let node = &world.nodes[&1];
+    hsm.hang().await;
+
+    // A short deadline ends the request before the node considers its disk hung.
+    let forwarded = Forwarded { from: 9, remaining: Duration::from_millis(100) };
+    let stall_after_grant = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        node.disk.hold_syncs(true);
+        hsm.resume();
+    };
+    let (reply, ()) = tokio::join!(Arc::clone(&node.path).sign(request, Some(forwarded)), stall_after_grant);
+    assert_eq!(reply, Reply::Failed(Failed::TimedOut));
+    assert_eq!(hsm.signed(), 1);
+}
+
+async fn after_ms<T>(delay: u64, work: impl Future<Output = T>) -> T {
+    tokio::time::sleep(Duration::from_millis(delay)).await;
+    work.await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_with_different_authentication_cannot_take_over_an_overdue_commit() {
+    let hsm = TestSigner::random();
+    let bakers = [Curve::Ed25519; 2].map(|curve| SecretKey::generate(curve).unwrap());
+    let world = World::start(1, &[hsm.shared()]).await;
+    let mut enrollment = world::enrollment(&hsm.key(), SignatureMode::Recorded);
+    enrollment.policy.authorized_keys = bakers.iter().map(|baker| baker.public_key().clone()).collect();
+    world.command(OperatorCommand::Format { format: rules::command::BAKERS_FORMAT }).await;
+    world.command(OperatorCommand::Enroll(Box::new(enrollment))).await;
+
+    let [original, other] = bakers.map(|baker| {
+        let SignerRequest::Sign(mut request) = sign_request(&hsm.key(), attestation(10, 1)) else { panic!() };
+        request.authentication = Some(baker.sign(&authentication_message(&request.key, &request.bytes)).to_string());
+        SignerRequest::Sign(request)
+    });
+    leave_commit_overdue(&world, &hsm, original.clone()).await;
+
+    let node = &world.nodes[&1];
+    let (other, retry, ()) = tokio::join!(
+        world.ask(1, other),
+        after_ms(10, world.ask(1, original)),
+        after_ms(20, async { node.disk.hold_syncs(false) }),
+    );
+    assert!(matches!(retry, Reply::Signed { replayed: false, .. }), "the retry takes over: {retry:?}");
+    assert_eq!(other, Reply::Signed { signature: signature(&retry), replayed: true });
+
+    let recorded_bakers = node.path.replica().state().keys[&hsm.key().hash()].bakers.len();
+    assert_eq!(recorded_bakers, 2, "the log must show that both bakers may be locked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_disabled_during_an_overdue_commit_releases_only_that_signature() {
+    let hsm = TestSigner::random();
+    let world = World::start(1, &[hsm.shared()]).await;
+    world.enroll(&hsm.key(), SignatureMode::Recorded).await;
+    let key = hsm.key().hash();
+    let request = sign_request(&hsm.key(), attestation(10, 1));
+    leave_commit_overdue(&world, &hsm, request.clone()).await;
+
+    let node = &world.nodes[&1];
+    let replica = node.path.replica();
+    let outstanding = replica.outstanding().expect("an overdue commit keeps its grant outstanding");
+    let (disabled, retry, ()) = tokio::join!(
+        replica.propose(OperatorCommand::Disable { key, generation: 1 }, world::within_s(5)),
+        after_ms(10, world.ask(1, request.clone())),
+        after_ms(20, async { node.disk.hold_syncs(false) }),
+    );
+
+    // The signature precedes the command in the log, so it is one of the grants that the operator waits for.
+    assert!(outstanding < disabled.unwrap().entry.index);
+    assert!(matches!(retry, Reply::Signed { replayed: false, .. }), "{retry:?}");
+    assert_eq!(replica.outstanding(), None);
+
+    // A disabled key signs nothing new, but still replays its recorded signature.
+    assert_eq!(refusal(&world.ask(1, sign_request(&hsm.key(), attestation(11, 1))).await), Refusal::Disabled);
+    assert_eq!(world.ask(1, request).await, Reply::Signed { signature: signature(&retry), replayed: true });
+    assert_eq!(hsm.signed(), 1);
 }
