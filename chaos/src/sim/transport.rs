@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::environment::Environment;
 use super::fault_point::{FaultPoint, ProcessRun};
 use super::network::{Delivery, ListeningProcess, Machine, Network, Packet};
+use super::plan::Theme;
 
 /// The connection of one process to the network.
 pub struct SimTransport {
@@ -70,7 +71,7 @@ impl Transport for SimTransport {
             let Some(environment) = self.environment.upgrade() else {
                 return Err(CallError::NotHandled("the run is over".to_owned()));
             };
-            let route = Route { from: self.machine, key: self.key, member, time };
+            let route = Route { from: self.machine, process: Arc::clone(&self.process), key: self.key, member, time };
             // A message arrives even if its sender has ended meanwhile.
             tokio::spawn(route.carry(environment, request, answer));
             match timeout(time, answered).await {
@@ -134,17 +135,18 @@ impl Drop for ListenGuard {
 /// The sender and the receiver of a message.
 struct Route {
     from: Machine,
+    process: Arc<ProcessRun>,
     key: Fingerprint,
     member: Member,
     /// How long the request and its answer may take.
     time: Duration,
 }
 
-type Answer = Result<PeerMessage, CallError>;
+pub(super) type Answer = Result<PeerMessage, CallError>;
 
 impl Route {
     /// Delivers a message and returns the answer to the sender.
-    async fn carry(self, environment: Arc<Environment>, request: PeerRequest, answered: oneshot::Sender<Answer>) {
+    async fn carry(self, environment: Arc<Environment>, request: PeerRequest, mut answered: oneshot::Sender<Answer>) {
         let to = environment.network.machine_at(&self.member.address);
         let deadline = after(self.time);
         let kind = request.kind;
@@ -159,7 +161,7 @@ impl Route {
             tokio::spawn(async move {
                 sleep(after).await;
                 if let Ok(listener) = connect(&environment.network, &member, key, kind) {
-                    deliver(&listener, request).await;
+                    deliver(&listener, request, pending()).await;
                 }
             });
         }
@@ -171,7 +173,11 @@ impl Route {
             }
         };
         let is_snapshot = kind == RequestKind::Snapshot;
-        let answer = deliver(&listener, request).await;
+        let closed = async {
+            self.connection_closed(&environment, to, kind, &mut answered).await;
+            environment.coverage.count(&format!("network: {kind:?} handler canceled"));
+        };
+        let answer = deliver(&listener, request, closed).await;
         let body = answer.iter().flatten().map(|answer| answer.body.len()).next();
         if is_snapshot && body.is_some() {
             environment.coverage.count("event: snapshot installed");
@@ -186,6 +192,40 @@ impl Route {
         let too_long = || CallError::Unknown("the answer is too long".to_owned());
         let answer = answer.and_then(|answer| fits(&answer).then_some(answer).ok_or_else(too_long));
         answered.send(answer).ok();
+    }
+
+    /// Waits until the receiver notices that the connection of a request is closed.
+    ///
+    /// As in `TlsTransport`, some requests have their own connection, which closes when the caller gives up. The others
+    /// share one that survives a timeout, and closes when the caller's process exits.
+    async fn connection_closed(
+        &self,
+        environment: &Environment,
+        to: Machine,
+        kind: RequestKind,
+        answered: &mut oneshot::Sender<Answer>,
+    ) {
+        // The saved seeds of the other themes depend on handlers that run to completion.
+        if environment.plan.theme != Theme::Combined {
+            return pending().await;
+        }
+
+        let caller_hangs_up = async {
+            match kind {
+                RequestKind::Watch | RequestKind::Snapshot | RequestKind::Stop | RequestKind::Card => {
+                    answered.closed().await
+                }
+                RequestKind::Hello
+                | RequestKind::HelloDelta
+                | RequestKind::Raft
+                | RequestKind::Join
+                | RequestKind::Forward => pending().await,
+            }
+        };
+        self.process.outlives(caller_hangs_up).await.ok();
+
+        // Either the FIN arrives, or the receiver's keepalive expires.
+        arrives(environment, (self.from, to), Packet::default(), after(DEAD_AFTER)).await;
     }
 }
 
@@ -221,6 +261,9 @@ fn after(time: Duration) -> Instant {
 /// How long a node tries to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a node keeps a connection to an unreachable machine.
+const DEAD_AFTER: Duration = Duration::from_secs(4);
+
 /// The first and the longest pause before TCP sends a lost segment again. The kernel's own maximum
 /// is longer than any message waits here.
 const RETRANSMIT_MIN: Duration = Duration::from_millis(200);
@@ -247,15 +290,27 @@ fn connect(
     Ok((listener, Peer { id, key }))
 }
 
-/// Returns the answer of a process; `None` if it ends first.
-async fn deliver((listener, peer): &(ListeningProcess, Peer), request: PeerRequest) -> Option<Answer> {
+/// Returns the answer of a process; `None` if it exits first, or if `closed` completes and cancels the handler.
+async fn deliver(
+    (listener, peer): &(ListeningProcess, Peer),
+    request: PeerRequest,
+    closed: impl Future<Output = ()>,
+) -> Option<Answer> {
     listener.process.pass(FaultPoint::MessageComes).ok()?;
     let handling = match peer.id {
         0 => listener.service.meet((peer.key, None), request),
         _ => listener.service.handle(*peer, request),
     };
     let answering = listener.process.tasks().spawn(handling);
-    let answer = listener.process.outlives(answering).await.ok()?.ok()?;
+    let handler = answering.abort_handle();
+    let answer = tokio::select! {
+        biased;
+        answer = listener.process.outlives(answering) => answer.ok()?.ok()?,
+        () = closed => {
+            handler.abort();
+            return None;
+        }
+    };
     listener.process.pass(FaultPoint::AnswerLeaves).ok()?;
     Some(answer)
 }
