@@ -47,6 +47,7 @@ mod tenderbake;
 mod traitor;
 pub mod transport;
 pub mod trust;
+pub mod upgrade;
 pub mod world;
 
 pub use command::{Args, run};

@@ -28,6 +28,8 @@ pub enum RngStream {
     Product,
     /// The attacks of a traitor.
     Traitor,
+    /// Which nodes start on an old version, and when they are upgraded.
+    Upgrade,
 }
 
 /// A stream of random numbers.
@@ -104,6 +106,7 @@ impl RngStream {
             Self::Signer => 7,
             Self::Product => 8,
             Self::Traitor => 9,
+            Self::Upgrade => 10,
         }
     }
 }

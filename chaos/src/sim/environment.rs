@@ -33,6 +33,8 @@ pub struct Environment {
     pub boots: Boots,
     /// The signed requests for shared keys, all of which a traitor knows.
     pub overheard: Mutex<Vec<SignRequest>>,
+    /// The machines whose next process looks like an old version.
+    pub old_machines: Mutex<BTreeSet<Machine>>,
     /// The node of each machine that has one.
     nodes: Mutex<BTreeMap<Machine, u64>>,
     signed: Mutex<BTreeMap<String, BTreeSet<String>>>,
@@ -54,6 +56,7 @@ impl Environment {
             mempool: SimMempool::default(),
             boots: Boots::default(),
             overheard: Mutex::default(),
+            old_machines: Mutex::new(plan.upgrade.iter().flat_map(|upgrade| upgrade.machines.clone()).collect()),
             nodes: Mutex::default(),
             signed: Mutex::default(),
             unexplained: Mutex::default(),

@@ -60,6 +60,9 @@ pub async fn run(world: Arc<World>, operator: Operator) {
     if world.plan.features.membership_changes {
         tokio::spawn(Operator::second(&world).change_nodes());
     }
+    if let Some(upgrade) = world.plan.upgrade.clone() {
+        tokio::spawn(upgrade.run(Arc::clone(&world)));
+    }
     if world.plan.theme == Theme::Traitor {
         tokio::spawn(traitor::run(Arc::clone(&world)));
     }

@@ -124,7 +124,7 @@ impl Operator {
     /// Makes the log longer, with commands that change nothing.
     pub async fn add_entries(&self, count: u64) {
         let machine = self.sender.world.leader().unwrap_or(Machine(1));
-        let command = OperatorCommand::Format { format: rules::command::FORMAT };
+        let command = OperatorCommand::Format { format: self.sender.world.plan.common_format() };
         let proposals = (0..count).map(|_| self.sender.propose(machine, &command));
         futures_util::future::join_all(proposals).await;
     }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use node::config::Times;
+use rules::command::FORMAT;
 use rules::state::SignatureMode;
 use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Curve, Level, LevelRound, PublicKey, PublicKeyHash, Round};
@@ -15,6 +16,7 @@ use super::features::Features;
 use super::keys::{pair, request_key};
 use super::network::{LinkConditions, Machine};
 use super::shares;
+use super::upgrade::Upgrade;
 
 /// The theme of a schedule.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, clap::ValueEnum)]
@@ -65,6 +67,8 @@ pub struct Plan {
     pub theme: Theme,
     /// The features in use.
     pub features: Features,
+    /// The rolling upgrade, if some nodes start on an old version.
+    pub upgrade: Option<Upgrade>,
     /// How long a healthy device takes to respond.
     pub device_latency: Duration,
     /// The usual network conditions.
@@ -192,6 +196,7 @@ impl Plan {
             span,
             theme,
             features,
+            upgrade: Upgrade::draw(seed, features).filter(|_| theme == Theme::Combined),
             device_latency: Duration::ZERO,
             conditions,
             farthest_ms: 0,
@@ -245,6 +250,11 @@ impl Plan {
         self.keys.iter().any(|plan| plan.locking_bakers > 0 && plan.hash() == Some(key))
     }
 
+    /// Returns the newest log format that every node can read at the start.
+    pub fn common_format(&self) -> u16 {
+        self.upgrade.as_ref().map_or(FORMAT, |upgrade| upgrade.format)
+    }
+
     /// Returns the `[times]` settings of every node.
     pub fn times(&self) -> Times {
         Times { turn_ms: self.features.turn_ms, ..Times::default() }
@@ -254,9 +264,10 @@ impl Plan {
     pub fn text(&self) -> String {
         let draws_features = matches!(self.theme, Theme::Slow | Theme::Combined);
         let features = if draws_features { format!(" with {:?}", self.features) } else { String::new() };
+        let upgrade = self.upgrade.as_ref().map(|upgrade| format!(" and {upgrade:?}")).unwrap_or_default();
         format!(
-            "simulation, {:?}{features}: {} ms of faults, a level every {} ms, delays of {:?} us, up to {} ms apart, \
-             fsyncs of {:?} us, a snapshot every {} entries, {} keys",
+            "simulation, {:?}{features}{upgrade}: {} ms of faults, a level every {} ms, delays of {:?} us, \
+             up to {} ms apart, fsyncs of {:?} us, a snapshot every {} entries, {} keys",
             self.theme,
             self.span.as_millis(),
             self.level.as_millis(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use checker::history::Event;
 use cli::dev::message::consensus;
+use rules::command::BAKERS_FORMAT;
 use tezos::{Kind, LevelRound, PublicKeyHash};
 use tokio::time::sleep;
 
@@ -30,6 +31,8 @@ struct Chain {
     lost: u64,
     /// The baker whose octez-node is slow at this level, or 0.
     slow: u64,
+    /// The log format at the start of this level.
+    format: u16,
     /// The last round of this level with a prequorum for each payload.
     prequorums: BTreeMap<u64, LevelRound>,
     /// The round and the payload on which each baker is locked.
@@ -41,13 +44,16 @@ pub(super) async fn bake(world: Arc<World>, plan: KeyPlan, key: PublicKeyHash) {
     world.history.write(Event::Bakers { key: key_text(key) });
     let mut dice = Dice::new(world.plan.seed, RngStream::Baker, 0);
     let lost = if dice.chance(500) { 400 } else { 0 };
-    let mut chain = Chain { world, key, dice, lost, slow: 0, prequorums: BTreeMap::new(), locks: BTreeMap::new() };
+    let format = world.plan.common_format();
+    let mut chain =
+        Chain { world, key, dice, lost, slow: 0, format, prequorums: BTreeMap::new(), locks: BTreeMap::new() };
     let (mut level, mut round) = (plan.start_level, 0);
     while let Some(at) = level_round(level, round).filter(|_| !chain.world.is_healing()) {
         chain.play(at, plan.locking_bakers);
         sleep(chain.world.plan.level).await;
         round = round.saturating_add(1);
-        if chain.dice.chance(450) {
+        if chain.dice.chance(450) || !chain.tells_bakers_apart() {
+            chain.update_format();
             (level, round) = (level.saturating_add(1), 0);
             (chain.prequorums, chain.locks) = Default::default();
             chain.slow = if chain.dice.chance(400) { chain.dice.between(1, 2) } else { 0 };
@@ -78,6 +84,23 @@ pub(super) async fn must_sign(world: &Arc<World>, machines: &[Machine], plan: &K
 }
 
 impl Chain {
+    /// I25 and I26 aren't guaranteed for a level that starts on an older log format. Such a level has only one round and
+    /// one proposer, so that the checker needs no exception for it.
+    fn tells_bakers_apart(&self) -> bool {
+        self.format >= BAKERS_FORMAT
+    }
+
+    fn update_format(&mut self) {
+        let hosts = self.world.hosts();
+        let formats = hosts.iter().filter_map(|host| Some(host.running()?.cluster.replica()?.state().format));
+        if let Some(format) = formats.max().filter(|format| *format > self.format) {
+            self.world
+                .coverage
+                .count(&format!("upgrade: log format {} to {format} with redundant bakers", self.format));
+            self.format = format;
+        }
+    }
+
     fn play(&mut self, at: LevelRound, bakers: u64) {
         let (proposed, has_prequorum, is_our_turn) =
             (self.dice.between(0, 1), self.dice.chance(500), self.dice.chance(200));
@@ -86,7 +109,7 @@ impl Chain {
                 continue;
             }
             // A threshold key reports competing blocks as a conflict even between two bakers, which I26 forbids.
-            let may_propose = baker == 1 || !self.world.plan.is_shared(self.key);
+            let may_propose = baker == 1 || (self.tells_bakers_apart() && !self.world.plan.is_shared(self.key));
             if is_our_turn && may_propose {
                 // Each has other operations, and after a restart it builds a new block.
                 let blocks = [(Kind::Block, baker), (Kind::Block, !baker)];

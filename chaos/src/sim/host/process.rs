@@ -7,6 +7,7 @@ use node::cluster::{Cluster, Setup};
 use node::config::{SignerApi, Snapshots, Times};
 use node::keys::Keyring;
 use node::ops::health::{Facts, Monitor};
+use node::peers::transport::Transport;
 use node::run::{Drain, Signing, watch_capabilities};
 use node::sign::chain_head::ChainHead;
 use node::witness::Witness;
@@ -24,6 +25,7 @@ use crate::sim::recorder::HistoryRecorder;
 use crate::sim::signer::Hsm;
 use crate::sim::transport::SimTransport;
 use crate::sim::trust;
+use crate::sim::upgrade::OldTransport;
 
 /// The minimum number of entries that openraft purges at a time. Small, so that purges happen.
 const PURGE_BATCH: u64 = 1;
@@ -43,13 +45,18 @@ impl Host {
             key: self.key.fingerprint(),
             process: Arc::clone(process),
         };
+        let transport: Arc<dyn Transport> = if environment.old_machines.lock().contains(&self.machine) {
+            Arc::new(OldTransport { inner: transport, format: environment.plan.common_format() })
+        } else {
+            Arc::new(transport)
+        };
         let clock = Arc::downgrade(environment);
         // The history has the nodes of one cluster. Of a lost one, it has only the answers.
         let audit =
             (self.membership() != Membership::Lost).then(|| HistoryRecorder::new(environment, self.machine, process));
         let setup = Setup {
             data_dir,
-            transport: Arc::new(transport),
+            transport,
             times: environment.plan.times(),
             clock: Arc::new(move || clock.upgrade().map_or(Duration::ZERO, |clock| clock.unix_time())),
             snapshots: Snapshots {

@@ -120,6 +120,7 @@ pub(in crate::sim) fn plan(seed: u64) -> Plan {
         span: super::FAULT_DURATION,
         theme: Theme::Slow,
         features,
+        upgrade: None,
         device_latency,
         conditions: LinkConditions { delay_us: (100, 900), lost: 0, twice: 0 },
         farthest_ms: distance_ms,

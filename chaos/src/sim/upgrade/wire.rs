@@ -1,0 +1,126 @@
+//! Makes a node look like 0.7.0 on the wire.
+//!
+//! Hellos are rewritten in both directions, because an old node neither sends nor understands the newer parts.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use node::peers::peer_table::NumberedHello;
+use node::peers::pins::PinSet;
+use node::peers::transport::{
+    CallError, Peer, PeerMessage, PeerRequest, PeerService, RequestKind, Transport, TransportError,
+};
+use node::peers::trust::PeerTrust;
+use raft_store::codec::{self, CodecError};
+use raft_store::hello::{Boot, Hello};
+use rules::member::{Fingerprint, Member};
+
+use crate::sim::transport::{Answer, SimTransport};
+
+const PADDING_TAG: u8 = 4;
+/// The last hello extension that 0.7.0 knows.
+const LAST_KNOWN_TAG: u8 = 9;
+
+/// The transport of a node that reads log formats up to `format`.
+#[derive(Debug)]
+pub(in crate::sim) struct OldTransport {
+    pub(in crate::sim) inner: SimTransport,
+    pub(in crate::sim) format: u16,
+}
+
+impl Transport for OldTransport {
+    fn serve(&self, pins: PinSet, service: Arc<dyn PeerService>) -> Result<BoxFuture<'static, ()>, TransportError> {
+        self.inner.serve(pins, Arc::new(OldService { inner: service, format: self.format }))
+    }
+
+    fn call<'a>(&'a self, to: u64, member: &'a Member, request: PeerRequest, time: Duration) -> BoxFuture<'a, Answer> {
+        async move {
+            let is_hello = request.kind == RequestKind::Hello;
+            let reply = exchange(request, self.format, |request| self.inner.call(to, member, request, time)).await?;
+            if is_hello && let Some(environment) = self.inner.environment.upgrade() {
+                environment.coverage.count("upgrade: old hello exchanged");
+            }
+            Ok(reply)
+        }
+        .boxed()
+    }
+
+    fn call_stranger<'a>(
+        &'a self,
+        address: &'a str,
+        request: PeerRequest,
+        time: Duration,
+    ) -> BoxFuture<'a, Option<(Fingerprint, Answer)>> {
+        self.inner.call_stranger(address, request, time)
+    }
+
+    fn is_refused<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, bool> {
+        self.inner.is_refused(member)
+    }
+}
+
+#[derive(Debug)]
+struct OldService {
+    inner: Arc<dyn PeerService>,
+    format: u16,
+}
+
+impl PeerService for OldService {
+    fn check(&self, peer: Peer, kind: RequestKind, boot: Boot) -> Result<(), CallError> {
+        self.inner.check(peer, kind, boot)
+    }
+
+    fn handle(&self, peer: Peer, request: PeerRequest) -> BoxFuture<'static, Answer> {
+        let inner = Arc::clone(&self.inner);
+        exchange(request, self.format, move |request| inner.handle(peer, request)).boxed()
+    }
+
+    fn meet(&self, stranger: (Fingerprint, Option<IpAddr>), request: PeerRequest) -> BoxFuture<'static, Answer> {
+        self.inner.meet(stranger, request)
+    }
+}
+
+/// Passes a request to `send`. If it is a hello, both the request and the reply are downgraded.
+async fn exchange<F: Future<Output = Answer>>(
+    mut request: PeerRequest,
+    format: u16,
+    send: impl FnOnce(PeerRequest) -> F,
+) -> Answer {
+    if request.kind == RequestKind::HelloDelta {
+        return Err(CallError::NotHandled("unknown request kind".to_owned()));
+    }
+    if request.kind != RequestKind::Hello {
+        return send(request).await;
+    }
+
+    downgrade_request(&mut request.message, format).map_err(|error| CallError::NotHandled(error.to_string()))?;
+    let mut reply = send(request).await?;
+    downgrade_reply(&mut reply, format).map_err(|error| CallError::Unknown(error.to_string()))?;
+    Ok(reply)
+}
+
+fn downgrade_request(message: &mut PeerMessage, format: u16) -> Result<(), CodecError> {
+    let mut numbered: NumberedHello = codec::decode(&message.body)?;
+    downgrade(&mut numbered.hello, format);
+
+    // The hello must keep its length to detect a link that drops large packets.
+    let removed = message.body.len().saturating_sub(codec::encode(&numbered)?.len());
+    numbered.hello.more.entry(PADDING_TAG).or_default().extend(std::iter::repeat_n(0, removed));
+    message.body = codec::encode(&numbered)?;
+    Ok(())
+}
+
+fn downgrade_reply(message: &mut PeerMessage, format: u16) -> Result<(), CodecError> {
+    let (trust, mut numbered): (PeerTrust, NumberedHello) = codec::decode(&message.body)?;
+    downgrade(&mut numbered.hello, format);
+    message.body = codec::encode(&(trust, numbered))?;
+    Ok(())
+}
+
+fn downgrade(hello: &mut Hello, newest_format: u16) {
+    hello.formats.retain(|format| *format <= newest_format);
+    hello.more.retain(|tag, _| *tag <= LAST_KNOWN_TAG);
+}
