@@ -197,11 +197,17 @@ async fn run(
     tasks.spawn(signing.serve(listeners.signer, tls, monitor, drain.clone()));
     tasks.spawn(reopening);
 
+    // This function runs on the main thread, which would otherwise wake up at every change of the view.
+    let mut removal = JoinSet::new();
+    let watched = cluster.clone();
+    removal.spawn(async move { watched.left().await });
+
     let (reason, left) = tokio::select! {
         signal = signals.next() => (signal, false),
-        () = cluster.left() => ("removed from the cluster", true),
+        Some(Ok(())) = removal.join_next() => ("removed from the cluster", true),
         error = cluster.must_stop() => return Err(error),
     };
+    removal.shutdown().await;
     systemd::report("STOPPING=1");
     tracing::info!(reason, "draining; send the signal again to stop immediately");
     tokio::select! {
