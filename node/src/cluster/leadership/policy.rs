@@ -94,8 +94,12 @@ pub(super) fn decide(situation: &Situation) -> Option<Decision> {
     for to in situation.ranked_successors() {
         decisions.extend(situation.reason_to_prefer(to).map(|reason| Decision { to, reason }));
     }
-    if !situation.is_leader_hung() && !mutant::active(Mutant::NoBackoff) {
-        decisions.retain(|decision| !situation.backed_off.contains(decision));
+
+    // A hung leader signs nothing, so it would rather repeat a transfer than stay.
+    let is_backed_off = |decision: &Decision| situation.backed_off.contains(decision);
+    let is_last_resort = situation.is_leader_hung() && decisions.iter().all(is_backed_off);
+    if !is_last_resort && !mutant::active(Mutant::NoBackoff) {
+        decisions.retain(|decision| !is_backed_off(decision));
     }
 
     // Scheduled transfers go around in order of node ID, so that every device gets its turn. Other ties keep the ranking.
@@ -230,7 +234,8 @@ impl Situation {
         preferences
     }
 
-    /// Returns the time for forwarding a request to `node`, and for committing its watermark and its signature.
+    /// Returns the time for forwarding a request to `node`, and for committing its watermark and its signature. Not
+    /// every key needs the second commit, so this is the worst case.
     fn cluster_latency(&self, node: u64) -> Duration {
         let forwarding = self.entry_nodes.iter().map(|entry| self.latencies.rtt(*entry, node)).max();
         // Before the first request, assume that requests enter at the leader.

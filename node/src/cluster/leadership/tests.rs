@@ -336,6 +336,12 @@ fn backoff_does_not_keep_a_hung_leader_in_place() {
 }
 
 #[test]
+fn a_hung_leader_tries_another_successor_before_repeating_a_transfer() {
+    let hung = Situation { apply_delay: Duration::from_secs(3), ..healthy().backing_off(2, Stalled) };
+    check(&[("hung", hung, to(3, Stalled))]);
+}
+
+#[test]
 fn a_repeated_transfer_waits_twice_as_long_until_one_lasts() {
     let start = Instant::now();
     let at = |second| start.checked_add(Duration::from_secs(second)).unwrap();
