@@ -149,10 +149,25 @@ impl Rivals {
         read(if is_behind { whole } else { &applied })
     }
 
+    /// Runs `verify` off the worker and on a copy of the state. Anyone can send us signatures to verify, which must
+    /// neither delay heartbeats nor hold the lock that applying an entry needs.
+    fn verify_for_stranger<T>(&self, verify: impl FnOnce(&LocalCluster<'_>) -> T) -> T {
+        run_blocking(|| {
+            let state = self.with_local_cluster(|local| local.state.clone());
+            let copy = self.with_local_cluster(|local| LocalCluster {
+                cluster: local.cluster,
+                state: &state,
+                me: local.me,
+                members: local.members.clone(),
+                trusted: local.trusted.clone(),
+            });
+            verify(&copy)
+        })
+    }
+
     /// Takes the card of the node with this key.
     async fn on_announcement(self: &Arc<Self>, sender: Fingerprint, mut card: Card) {
-        // Anyone can send us signatures to verify, which must not delay heartbeats.
-        if let Some(order) = run_blocking(|| self.with_local_cluster(|local| local.order(&card).cloned())) {
+        if let Some(order) = self.verify_for_stranger(|local| local.order(&card).cloned()) {
             self.begin_to_stop(order);
         }
         if self.order.get().is_some() {
@@ -161,8 +176,9 @@ impl Rivals {
         if card.cluster.is_none() {
             return;
         }
+
+        self.verify_for_stranger(|local| local.verify(sender, &mut card));
         self.with_local_cluster(|local| {
-            run_blocking(|| local.verify(sender, &mut card));
             let (met, mut cards) = (Arc::new(VerifiedAnnouncement { sender, card }), self.cards.lock());
             let (at, weight) = (Instant::now(), met.weight(local));
             let before = cards.insert(sender, CachedAnnouncement { met, at, weight });
