@@ -58,6 +58,15 @@ async fn refused(world: &World, words: &[&str]) -> String {
 /// R42, R25. Imports the files of octez-signer, signs, exports, and imports the exported files again.
 #[tokio::test]
 async fn watermarks_move_from_octez_signer_and_back_r42() {
+    move_watermarks_and_back(false).await;
+}
+
+#[tokio::test]
+async fn a_recorded_signature_moves_back_to_octez_signer_r42() {
+    move_watermarks_and_back(true).await;
+}
+
+async fn move_watermarks_and_back(is_recorded: bool) {
     let world = World::of(&[Curve::Ed25519]).await;
     let key = imported(&world, Curve::Ed25519).await;
     let (old, hash) = (crate::support::world::directory(), key.hash().to_string());
@@ -69,7 +78,8 @@ async fn watermarks_move_from_octez_signer_and_back_r42() {
     }
     fs::write(old.join("authorized_keys"), "[]").unwrap();
     let (public_key, files) = (key.to_string(), format!("octez:{}", old.display()));
-    let enroll = ["key", "enroll", &public_key, "--watermarks", &files, "--yes"];
+    let mut enroll = vec!["key", "enroll", &public_key, "--watermarks", &files, "--yes"];
+    enroll.extend(is_recorded.then_some("--signatures=recorded"));
     let said = refused(&world, &enroll).await;
     assert_eq!(said.matches("the old signer may still run").count(), 3);
     a_minute_passes(old);
@@ -78,7 +88,7 @@ async fn watermarks_move_from_octez_signer_and_back_r42() {
     assert!(world.quorate(1, &enroll).await.contains("nothing to change"));
     attest(&world, &key, 500, 1).await.conflict();
     attest(&world, &key, 500, 2).await.signature();
-    attest(&world, &key, 501, 0).await.signature();
+    let last = attest(&world, &key, 501, 0).await.signature();
 
     world.quorate(1, &["key", "disable", &hash, "--yes"]).await;
     let out = old.to_str().unwrap();
@@ -86,7 +96,7 @@ async fn watermarks_move_from_octez_signer_and_back_r42() {
     world.quorate(1, &export).await;
     let vote = octez_mark(old, "attestation_high_watermarks", &key);
     assert_eq!((&vote["level"], &vote["round"]), (&501.into(), &0.into()));
-    assert_eq!(vote.get("signature"), None, "an automatic key in a file has no recorded signature");
+    assert_eq!(vote["signature"], json!(is_recorded.then_some(last)));
     let block = octez_mark(old, "block_high_watermarks", &key);
     assert_eq!((&block["level"], &block["round"]), (&500.into(), &1.into()));
 
