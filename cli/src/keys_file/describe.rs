@@ -33,7 +33,7 @@ pub fn edit(now: &Policy, edit: &Edit) -> Vec<String> {
         .map(|((name, old), (_, new))| format!("  {name}: {old} -> {new}"))
         .collect();
     if edited.signatures != now.signatures {
-        lines.push("  each high watermark moves up one level".to_owned());
+        lines.push("  each high watermark moves up one level, so a running baker will miss the next level".to_owned());
     }
     lines
 }

@@ -1,8 +1,8 @@
-//! Finds changes of keys that are allowed, but cost a baker signatures.
+//! Finds changes of keys that are allowed, but cost a baker signatures or rule out a downgrade.
 
 use node::admin::KeyReports;
 use rules::command::OperatorCommand;
-use rules::state::{EnrolledKey, KeyRole, State};
+use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
 use tezos::{Curve, Kind, OperationName};
 
 use super::plan;
@@ -18,6 +18,7 @@ pub fn of<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorC
             half_ballots(&enabled),
             shared_keys(now, &enabled),
             dropped_chains(now, state),
+            no_downgrade(now, state),
         ]
         .concat()
     };
@@ -29,6 +30,21 @@ pub fn of<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorC
     let mut after = all(&state);
     after.retain(|warning| !before.contains(warning));
     after
+}
+
+/// The first automatic key activates log format 4. A cluster without keys is new, so it has no upgrade to roll back.
+fn no_downgrade(now: &KeyReports, state: &State) -> Vec<String> {
+    let is_in_use = now.keys.iter().any(|key| key.enrolled.is_some());
+    let has_auto_key = state.keys.values().any(|key| key.policy.signatures == SignatureMode::Auto);
+    if !(is_in_use && has_auto_key && now.auto_signatures_available) {
+        return Vec::new();
+    }
+
+    vec![
+        "once a key has used the `auto` signature mode, no node can be downgraded to 0.7.0. If you may still need to \
+         roll back, choose the `recorded` mode (`--signatures recorded`)"
+            .to_owned(),
+    ]
 }
 
 /// octez asks the companion key for a second signature if an attestation has DAL content. Without it, the whole

@@ -117,6 +117,7 @@ fn cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
     let cut = facts.answering().filter(|from| node.votes && from.facts.unreachable.contains(&node.id));
     let cut = and(cut.map(|from| &from.name));
     let lacks = node.lacks().filter(|key| can_sign(facts, *key)).count();
+    let is_outdated = facts.answering().any(|other| other.formats.iter().max() > node.formats.iter().max());
     Some(match node.facts.stuck.filter(|_| node.votes) {
         _ if let Some(moved) = moved(node, cost) => moved,
         Some(Stuck::Disk) => problem(Code::DiskHangs, "answers, but its disk or its audit file hangs")
@@ -126,6 +127,10 @@ fn cause(facts: &Facts, node: &NodeReport, cost: Cost) -> Option<Problem> {
             Problem::new(Code::LinkCut, cost, what).next(format!(
                 "{keep} Check the firewalls for this port, and the MTU. If {name} has a new address, run `quorate setup` there."
             ))
+        }
+        Some(Stuck::Behind) if node.role != Role::Leader && is_outdated => {
+            problem(Code::NodeBehind, "is behind, and runs an older version that may be unable to read the log")
+                .next(format!("{keep} Upgrade {name} to the version that they run."))
         }
         // A leader is behind if the others are.
         Some(Stuck::Behind) if node.role != Role::Leader => {

@@ -120,7 +120,7 @@ pub(in crate::commands) async fn restore(
     let reports = node.keys().await?;
     let mut enrollments = old.enrollments(first_levels.clone())?;
     for enrollment in &mut enrollments {
-        // A recovery must not wait for an upgrade or an unreachable node.
+        // A recovery must not wait for an upgrade.
         if enrollment.policy.signatures == SignatureMode::Auto && !reports.auto_signatures_available {
             enrollment.policy.signatures = SignatureMode::Recorded;
         }
