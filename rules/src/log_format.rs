@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use tezos::PublicKey;
 
-use crate::command::{BAKERS_FORMAT, OperatorCommand};
+use crate::command::{Action, ApplyOutcome, BAKERS_FORMAT, OperatorCommand, Proposal, Refusal};
 use crate::state::{Policy, State};
 
 /// The format of a new cluster.
@@ -47,6 +47,19 @@ pub fn needed_by_command(state: &State, command: &OperatorCommand) -> u16 {
     let adds_baker = enrolled.is_none_or(|key| !bakers.is_subset(&key.policy.clients()));
 
     if adds_baker && bakers.len() > 1 { command.format().max(BAKERS_FORMAT) } else { command.format() }
+}
+
+/// Returns why a command would be refused even with the format that it needs. Activating the format
+/// for such a command would rule out a downgrade for nothing.
+pub fn refusal_after_activation(state: &State, command: &OperatorCommand, at_s: u64) -> Option<Refusal> {
+    let mut state = state.clone();
+    state.format = state.format.max(needed_by_command(&state, command));
+
+    let proposal = Proposal { at_s, action: Action::Command(command.clone()) };
+    let ApplyOutcome::Refused(refusal) = crate::apply(&mut state, &proposal) else {
+        return None;
+    };
+    Some(refusal)
 }
 
 fn needed_by_bakers(policy: &Policy) -> u16 {

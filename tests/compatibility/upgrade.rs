@@ -50,6 +50,19 @@ async fn one_voter_of_0_6_0_keeps_the_log_at_format_2_r36() {
 
 #[tokio::test]
 #[ignore = "needs earlier releases"]
+async fn a_second_baker_added_on_a_0_7_0_follower_respects_the_first_ones_lock_r36() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let [first, second] = Baker::unauthorized_pair(&world, Curve::Ed25519);
+    Baker::authorize(&world, &[&first]).await;
+    restart(&mut world, 1, &release_build("9c812f83")).await;
+    first.ask(Kind::Attestation, (1, 0), 0).await.signature();
+
+    Baker::authorize(&world, &[&first, &second]).await;
+    assert!(second.ask(Kind::Preattestation, (1, 1), 1).await.conflict().contains("waits for baker"));
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
 async fn an_upgrade_from_0_7_0_can_be_rolled_back_under_load_r34() {
     let world = upgrade_and_roll_back(&release_build("9c812f83"), 3).await;
     shows(&world, 1, "/nodes", r#""log_format":3"#).await;
@@ -85,6 +98,19 @@ async fn upgrade_and_roll_back(earlier: &Path, format: u16) -> World {
 
 #[tokio::test]
 #[ignore = "needs earlier releases"]
+async fn the_status_explains_a_node_that_was_downgraded_too_late_r36() {
+    let mut world = World::of(&[Curve::Ed25519]).await;
+    let hash = world.key(Curve::Ed25519).hash().to_string();
+    shut_down(&mut world, 3).await;
+    world.quorate(1, &["key", "edit", &hash, "--signatures", "auto", "--yes"]).await;
+
+    world.cluster.node(3).unwrap().program = release_build("9c812f83");
+    world.start(3);
+    shows(&world, 1, "/", "may be unable to read the log").await;
+}
+
+#[tokio::test]
+#[ignore = "needs earlier releases"]
 async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
     let plan = Plan { program: release_build("9c812f83"), ..plan(&[Curve::Ed25519]) };
     let mut world = World::create(plan, |_node| {}).await;
@@ -98,7 +124,8 @@ async fn the_auto_mode_waits_until_no_node_runs_0_7_0_r36() {
     assert!(!succeeded && output.contains("newer than 0.7.0"), "{output}");
 
     restart(&mut world, 3, Path::new(quorate())).await;
-    world.quorate(3, &edit).await;
+    let (succeeded, output) = world.said(3, &edit).await;
+    assert!(succeeded && output.contains("no node can be downgraded"), "{output}");
     shows(&world, 1, "/nodes", r#""log_format":4"#).await;
 
     // Signatures are recorded until the leader has heard about every keystore.

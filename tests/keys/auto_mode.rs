@@ -69,6 +69,17 @@ async fn a_log_format_is_activated_by_the_first_key_that_needs_it_r36() {
 }
 
 #[tokio::test]
+async fn a_refused_command_activates_no_log_format_r36() {
+    let world = World::of(&[Curve::Ed25519]).await;
+    let key = imported(&world, Curve::P256).await.to_string();
+
+    let (succeeded, output) =
+        world.said(1, &["key", "enroll", &key, "--any-chain-from=0", "--generation=5", "--yes"]).await;
+    assert!(!succeeded && output.contains("refused"), "{output}");
+    shows(&world, 1, "/nodes", r#""active_log_format":1"#).await;
+}
+
+#[tokio::test]
 async fn no_log_format_is_activated_while_the_version_of_a_voter_is_unknown_r36() {
     let mut world = World::with(&[Curve::Ed25519], "recorded", "times.operator_deadline_ms = 4000").await;
     let existing = world.key(Curve::Ed25519);

@@ -28,7 +28,13 @@ pub(crate) struct Baker {
 impl Baker {
     /// Authorizes two bakers, which ask different nodes first.
     pub(crate) async fn two(world: &World, curve: Curve) -> [Self; 2] {
-        let bakers = [[1, 2, 3], [3, 2, 1]].map(|ids| {
+        let bakers = Self::unauthorized_pair(world, curve);
+        Self::authorize(world, &bakers.each_ref()).await;
+        bakers
+    }
+
+    pub(crate) fn unauthorized_pair(world: &World, curve: Curve) -> [Self; 2] {
+        [[1, 2, 3], [3, 2, 1]].map(|ids| {
             let secret = SecretKey::generate(Curve::Ed25519).unwrap();
             let (request_key, nodes) =
                 (secret.public_key().clone(), ids.map(|id| world.node(id).signer_url().parse().unwrap()));
@@ -39,10 +45,16 @@ impl Baker {
                 client: Arc::new(client.unwrap()),
                 checker: Arc::clone(&world.checker),
             }
-        });
-        let [one, other] = bakers.each_ref().map(|it| format!("--authorized-key={}", it.request_key));
-        world.quorate(1, &["key", "edit", &world.key(curve).hash().to_string(), &one, &other, "--yes"]).await;
-        bakers
+        })
+    }
+
+    /// Authorizes exactly these bakers, with a command on node 1.
+    pub(crate) async fn authorize(world: &World, bakers: &[&Self]) {
+        let hash = bakers[0].key.hash().to_string();
+        let options: Vec<_> = bakers.iter().map(|baker| format!("--authorized-key={}", baker.request_key)).collect();
+        let mut command = vec!["key", "edit", &hash, "--yes"];
+        command.extend(options.iter().map(String::as_str));
+        world.quorate(1, &command).await;
     }
 
     pub(crate) async fn ask(&self, kind: Kind, (level, round): (u32, u32), payload: u64) -> Outcome {

@@ -99,9 +99,6 @@ impl Operator {
     /// Enrolls keys on a new cluster.
     pub async fn enroll_all(&self, keys: Vec<Enrollment>) -> Result<(), String> {
         for key in keys {
-            if key.policy.signatures == SignatureMode::Auto {
-                self.insist(OperatorCommand::Format { format: rules::command::AUTO_FORMAT }).await?;
-            }
             self.insist(OperatorCommand::Enroll(Box::new(key))).await?;
         }
         Ok(())

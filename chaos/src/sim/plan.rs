@@ -209,7 +209,20 @@ impl Plan {
             keys,
         };
         plan.move_apart(&mut dice);
+        plan.draw_auto_mode(&mut dice);
         plan
+    }
+
+    /// Lets the default signature mode meet the other features. Old nodes don't support it.
+    fn draw_auto_mode(&mut self, dice: &mut Dice) {
+        if self.theme != Theme::Combined || self.upgrade.is_some() {
+            return;
+        }
+        for key in &mut self.keys {
+            if key.signatures == SignatureMode::Deterministic && !key.is_shared && dice.chance(500) {
+                key.signatures = SignatureMode::Auto;
+            }
+        }
     }
 
     /// Gives some runs distance, and half of these a long log, which costs a new leader more round trips.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use checker::history::{Event, Line};
 use checker::{CheckResult, Invariant};
 use raft_store::identity::ClusterState;
-use rules::command::OperatorCommand;
 use tokio::runtime::{Builder, RngSeed};
 use tokio::time::Instant;
 
@@ -158,10 +157,6 @@ pub(super) async fn create_cluster(world: &Arc<World>) -> Option<Operator> {
     if created.is_err() || !world.wait_for_leader(STARTUP_LIMIT).await {
         world.add_unexplained(format!("no leader after bootstrap: {created:?}"));
         return None;
-    }
-    // The rules for redundant bakers need log format 3. Only old nodes may delay it.
-    if world.plan.features.redundant_bakers {
-        operator.insist(OperatorCommand::Format { format: world.plan.common_format() }).await.ok()?;
     }
     match operator.enroll_first_keys().await {
         Ok(()) => Some(operator),

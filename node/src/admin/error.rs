@@ -57,6 +57,7 @@ impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         let text = match error {
             ProposeError::Commit(error) => return error.into(),
+            ProposeError::Refused(refusal) => return refusal.into(),
             ProposeError::Format { format: AUTO_FORMAT, reason } => format!(
                 "refused: `auto` signatures require a version newer than 0.7.0 on every node, but {reason}, \
                  or use `--signatures recorded`"

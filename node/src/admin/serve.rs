@@ -273,13 +273,6 @@ impl Admin {
     /// Waits until this node has applied everything that was committed before, or for `within`. A node that
     /// has just started does not reach the leader yet, so it tries again.
     pub(super) async fn is_up_to_date(&self, within: Duration) -> bool {
-        let until = after(within);
-        while self.cluster.read_barrier(until).await.is_err() {
-            if Instant::now() >= until {
-                return false;
-            }
-            sleep(self.config.times.heartbeat).await;
-        }
-        true
+        self.cluster.catch_up(after(within)).await.is_ok()
     }
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use raft_store::replica::{CommitError, Committed, Replica};
-use rules::command::{FORMAT, OperatorCommand};
-use rules::log_format::{INITIAL_FORMAT, needed_by_command, needed_by_state};
+use rules::command::{FORMAT, OperatorCommand, Refusal};
+use rules::log_format::{INITIAL_FORMAT, needed_by_command, needed_by_state, refusal_after_activation};
 use tokio::time::{Instant, sleep_until};
 
 use super::requests::after;
@@ -50,8 +50,8 @@ impl Cluster {
 
     /// Activates the format that `command` needs.
     ///
-    /// **Invariant:** a second baker is authorized without format 3 only if a node is known to be
-    /// too old for it. The format must come first, because that command records what the first baker
+    /// **Invariant:** this version authorizes a second baker without format 3 only if a node is known
+    /// to be too old for it. The format must come first, because that command records what the first baker
     /// has already received.
     pub(super) async fn activate_format_for(
         &self,
@@ -69,6 +69,11 @@ impl Cluster {
 
         match self.wait_for_format_support(replica, format, deadline).await {
             Ok(()) => {
+                self.catch_up(deadline).await?;
+                if let Some(refusal) = predict_refusal(&self.0.context, replica, command) {
+                    return Err(ProposeError::Refused(refusal));
+                }
+
                 let result = self.commit(OperatorCommand::Format { format }, deadline).await;
                 log_activation(format, &result);
                 result.map(drop).map_err(ProposeError::from)
@@ -78,6 +83,33 @@ impl Cluster {
             Err(reason) => Err(ProposeError::Format { format, reason }),
         }
     }
+}
+
+/// Activates the format for a command that a follower has forwarded. Versions up to 0.7.0 leave that to the leader.
+pub(super) async fn activate_format_for_forwarded(
+    context: &Context,
+    replica: &Replica,
+    command: &OperatorCommand,
+    deadline: Instant,
+) -> Result<(), CommitError> {
+    let format = needed_by_command(&replica.state(), command);
+    let is_active = format <= replica.state().format.max(INITIAL_FORMAT);
+    if is_active || check_support(context, replica, format).is_err() {
+        return Ok(());
+    }
+
+    replica.confirm(deadline).await?;
+    if predict_refusal(context, replica, command).is_some() {
+        return Ok(());
+    }
+
+    let result = replica.propose(OperatorCommand::Format { format }, deadline).await;
+    log_activation(format, &result);
+    result.map(drop)
+}
+
+fn predict_refusal(context: &Context, replica: &Replica, command: &OperatorCommand) -> Option<Refusal> {
+    refusal_after_activation(&replica.state(), command, (context.clock)().as_secs())
 }
 
 /// Activates a format that the state already needs, once the last node is upgraded. Only for the leader.

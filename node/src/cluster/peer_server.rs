@@ -109,7 +109,7 @@ impl Inner {
             RequestKind::Snapshot => self.install_snapshot(raft_node, peer, &body).await,
             RequestKind::Forward => {
                 let request: ForwardedRequest = codec::decode(&body).map_err(not_handled)?;
-                self.forward_handler.handle(&raft_node.replica, request, peer.id).await
+                self.forward_handler.handle(&self.context, &raft_node.replica, request, peer.id).await
             }
         }
     }

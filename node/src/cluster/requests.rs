@@ -8,15 +8,16 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raft_store::codec::{self, CodecError};
 use raft_store::replica::{CommitError, Committed, Replica};
-use rules::command::OperatorCommand;
+use rules::command::{OperatorCommand, Refusal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tezos::PublicKeyHash;
 use tezos::printed::line;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::log_format::activate_format_for_forwarded;
 use super::member::RaftNode;
-use super::{Cluster, FormatUnavailable, NodeShares, View};
+use super::{Cluster, Context, FormatUnavailable, NodeShares, View};
 use crate::keys::KeyStatus;
 use crate::keys::delivery::{Delivery, Receipt};
 use crate::peers::transport::{CallError, RequestKind};
@@ -37,6 +38,9 @@ pub enum ProposeError {
         /// The node that prevents it.
         reason: FormatUnavailable,
     },
+    /// The command wasn't proposed, because it needs a new log format and the rules would refuse it anyway.
+    #[error("{0}")]
+    Refused(Refusal),
     /// The commit failed, or its outcome is unknown.
     #[error(transparent)]
     Commit(#[from] CommitError),
@@ -212,6 +216,17 @@ impl Cluster {
         }
     }
 
+    /// Retries [`Self::read_barrier`] until `deadline`, so that a change of leader doesn't make it fail.
+    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), CommitError> {
+        loop {
+            let result = self.read_barrier(deadline).await;
+            if result.is_ok() || Instant::now() >= deadline {
+                return result;
+            }
+            sleep(self.0.context.times.heartbeat).await;
+        }
+    }
+
     pub(super) async fn raft_node_and_leader(&self, deadline: Instant) -> Result<(&RaftNode, u64), CommitError> {
         let leader = self.wait_for_leader(deadline).await;
         let raft_node = self.0.context.joined().ok().zip(leader);
@@ -251,6 +266,7 @@ impl ForwardHandler {
     /// Handles a request that node `from` forwarded, and returns the encoded response.
     pub(super) async fn handle(
         &self,
+        context: &Context,
         replica: &Replica,
         request: ForwardedRequest,
         from: u64,
@@ -269,7 +285,13 @@ impl ForwardHandler {
             ForwardedAction::KeyStatus(hashes) => codec::encode(&keys()?.key_status(&hashes)),
             ForwardedAction::Parts(request) => codec::encode(&keys()?.parts(from, request, deadline).await),
             ForwardedAction::Shares { delete_old } => codec::encode(&keys()?.shares(delete_old).await),
-            ForwardedAction::Propose(command) => codec::encode(&replica.propose(command, deadline).await),
+            ForwardedAction::Propose(command) => {
+                let committed = async {
+                    activate_format_for_forwarded(context, replica, &command, deadline).await?;
+                    replica.propose(command, deadline).await
+                };
+                codec::encode(&committed.await)
+            }
             ForwardedAction::Receive(key, step) => {
                 let receiver = self.key_receiver.get().and_then(|receiver| receiver.upgrade());
                 let starting = || CallError::NotHandled("this node is starting".to_owned());

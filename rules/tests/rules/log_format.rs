@@ -1,7 +1,7 @@
 //! The log format that a state or command needs.
 
-use rules::command::{Edit, OperatorCommand};
-use rules::log_format::{needed_by_command, needed_by_state};
+use rules::command::{Edit, OperatorCommand, Refusal};
+use rules::log_format::{needed_by_command, needed_by_state, refusal_after_activation};
 use rules::state::SignatureMode;
 
 use crate::requests::bakers::authorize;
@@ -31,6 +31,18 @@ fn a_command_needs_only_the_format_of_its_features_r36() {
         let enroll = OperatorCommand::Enroll(Box::new(enrollment));
         assert_eq!(needed_by_command(&Agreed::empty().state, &enroll), format, "{enroll:?}");
     }
+}
+
+#[test]
+fn a_command_is_tried_with_the_format_that_it_needs() {
+    let agreed = Agreed::with(enrollment());
+    let refusal = |generation| {
+        let edit = Box::new(Edit { signatures: Some(SignatureMode::Auto), ..Edit::default() });
+        refusal_after_activation(&agreed.state, &OperatorCommand::Edit { key: hash(), generation, edit }, 0)
+    };
+
+    assert_eq!(refusal(1), None);
+    assert!(matches!(refusal(99), Some(Refusal::Generation { .. })));
 }
 
 #[test]

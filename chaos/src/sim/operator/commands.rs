@@ -148,7 +148,9 @@ impl CommandSender {
         let committed =
             self.run_on(machine, move |cluster| async move { cluster.propose(command, after(TIMEOUT)).await });
         match committed.await {
-            Some(Ok(Committed { outcome: ApplyOutcome::Refused(refusal), .. })) => Reply::Refused(refusal),
+            Some(
+                Ok(Committed { outcome: ApplyOutcome::Refused(refusal), .. }) | Err(ProposeError::Refused(refusal)),
+            ) => Reply::Refused(refusal),
             Some(Ok(committed)) => Reply::Committed(committed),
             None | Some(Err(ProposeError::Format { .. } | ProposeError::Commit(CommitError::NotLeader { .. }))) => {
                 Reply::Missing
