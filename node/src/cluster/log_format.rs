@@ -93,9 +93,14 @@ pub(super) async fn activate_format_for_forwarded(
     deadline: Instant,
 ) -> Result<(), CommitError> {
     let format = needed_by_command(&replica.state(), command);
-    let is_active = format <= replica.state().format.max(INITIAL_FORMAT);
-    if is_active || check_support(context, replica, format).is_err() {
+    if format <= replica.state().format.max(INITIAL_FORMAT) {
         return Ok(());
+    }
+    match check_support(context, replica, format) {
+        Ok(()) => {}
+        Err(FormatUnavailable::Outdated(_)) => return Ok(()),
+        // Every version takes this to mean that nothing was proposed, and retries.
+        Err(FormatUnavailable::Unreported(_)) => return Err(CommitError::NotLeader { leader: None }),
     }
 
     replica.confirm(deadline).await?;
