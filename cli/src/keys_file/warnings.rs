@@ -1,11 +1,12 @@
 //! Finds changes of keys that are allowed, but cost a baker signatures or rule out a downgrade.
 
 use node::admin::KeyReports;
-use rules::command::OperatorCommand;
+use rules::command::{AUTO_FORMAT, OperatorCommand};
 use rules::state::{EnrolledKey, KeyRole, SignatureMode, State};
 use tezos::{Curve, Kind, OperationName};
 
 use super::plan;
+use crate::local::output;
 
 /// Says which bakers would lose signatures after these commands, and not before.
 pub fn of<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorCommand>) -> Vec<String> {
@@ -18,7 +19,6 @@ pub fn of<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorC
             half_ballots(&enabled),
             shared_keys(now, &enabled),
             dropped_chains(now, state),
-            no_downgrade(now, state),
         ]
         .concat()
     };
@@ -32,19 +32,20 @@ pub fn of<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorC
     after
 }
 
-/// The first automatic key activates log format 4. A cluster without keys is new, so it has no upgrade to roll back.
-fn no_downgrade(now: &KeyReports, state: &State) -> Vec<String> {
-    let is_in_use = now.keys.iter().any(|key| key.enrolled.is_some());
-    let has_auto_key = state.keys.values().any(|key| key.policy.signatures == SignatureMode::Auto);
-    if !(is_in_use && has_auto_key && now.auto_signatures_available) {
-        return Vec::new();
+/// Prints a note if these commands create the first automatic key, which activates log format 4. A cluster without
+/// keys is new, so it has no upgrade to roll back.
+pub(crate) fn note_if_irreversible<'a>(now: &KeyReports, commands: impl IntoIterator<Item = &'a OperatorCommand>) {
+    let modes: Vec<_> = now.keys.iter().filter_map(|key| Some(key.enrolled.as_ref()?.policy.signatures)).collect();
+    if modes.is_empty() || modes.contains(&SignatureMode::Auto) || !now.auto_signatures_available {
+        return;
     }
 
-    vec![
-        "once a key has used the `auto` signature mode, no node can be downgraded to 0.7.0. If you may still need to \
-         roll back, choose the `recorded` mode (`--signatures recorded`)"
-            .to_owned(),
-    ]
+    if commands.into_iter().any(|command| command.format() == AUTO_FORMAT) {
+        output::note(
+            "Once any key has used `auto` signatures, no node can be downgraded to 0.7.0. If you may still need to \
+             roll back, choose `recorded` signatures.",
+        );
+    }
 }
 
 /// octez asks the companion key for a second signature if an attestation has DAL content. Without it, the whole

@@ -56,7 +56,7 @@ pub(crate) fn confirm_despite(warnings: &[String], question: &str, yes: bool) ->
     }
     match warnings {
         [] => confirm(question, yes),
-        _ => confirm(&format!("Read the warning above first. {question}"), yes),
+        _ => confirm(&format!("A baker may lose signatures. {question}"), yes),
     }
 }
 

@@ -58,6 +58,7 @@ async fn apply(config: &Path, node: AdminClient, mut wanted: Vec<DeclaredKey>, y
         for line in steps.iter().flat_map(|step| &step.description) {
             output::line(line);
         }
+        warnings::note_if_irreversible(&now, steps.iter().map(|step| &step.command));
         let warnings = warnings::of(&now, steps.iter().map(|step| &step.command));
         output::confirm_despite(&warnings, "Apply these changes?", yes)
     };

@@ -215,6 +215,7 @@ impl KeyArgs {
             let reports = node.keys().await?;
             let enrolled = self.enrolled(&reports)?;
             let command = command(enrolled, self.generation.unwrap_or(enrolled.generation));
+            warnings::note_if_irreversible(&reports, [&command]);
             let mut warnings = warnings::of(&reports, [&command]);
             // A node of version 0.6.0 does not say.
             let roster = node.roster().await.ok();

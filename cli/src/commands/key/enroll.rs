@@ -230,6 +230,7 @@ impl Args {
                 warn_of_losses(enrolled, &Edit::between(&enrolled.policy, &wanted.policy));
             }
         }
+        warnings::note_if_irreversible(now, steps.iter().map(|step| &step.command));
         let warnings = warnings::of(now, steps.iter().map(|step| &step.command));
         output::confirm_despite(&warnings, question, self.yes)
     }
