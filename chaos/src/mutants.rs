@@ -216,6 +216,9 @@ const fn first_seed(mutant: Mutant) -> u64 {
         Mutant::SearchConfirmsLeader | Mutant::BackoffNotEnded => 12,
         Mutant::SlowLeaderStays => 13,
         Mutant::NoTrial => 14,
+        Mutant::LastEntryDecidesMode | Mutant::KeystoreDecidesMode | Mutant::AnyKeystoreSigns => {
+            crate::sim::drills::KEYSTORE_CHANGES
+        }
         Mutant::NoCommitDelay | Mutant::RetryStartsOver => 15,
         _ => 1,
     }
@@ -234,11 +237,7 @@ const fn theme(mutant: Mutant) -> Theme {
         Mutant::WipedDiskAccepted | Mutant::OlderDiskAccepted | Mutant::CloneAccepted | Mutant::EndAssumed => {
             Theme::Disks
         }
-        Mutant::RecordSkipped
-        | Mutant::SecondRecordWins
-        | Mutant::LastEntryDecidesMode
-        | Mutant::KeystoreDecidesMode
-        | Mutant::AnyKeystoreSigns => Theme::Signers,
+        Mutant::RecordSkipped | Mutant::SecondRecordWins => Theme::Signers,
         Mutant::PurgeBeforeSnapshotDurable | Mutant::SnapshotWithStaleWatermark => Theme::Snapshots,
         Mutant::FirstLevelIgnored
         | Mutant::DisableAnsweredBeforeCommitted
@@ -284,7 +283,10 @@ const fn theme(mutant: Mutant) -> Theme {
         | Mutant::NoEmptyEntry
         | Mutant::HelloNotPadded
         | Mutant::StuckLeaderStays
-        | Mutant::NoBackoff => Theme::Drills,
+        | Mutant::NoBackoff
+        | Mutant::LastEntryDecidesMode
+        | Mutant::KeystoreDecidesMode
+        | Mutant::AnyKeystoreSigns => Theme::Drills,
         Mutant::SlowLeaderStays
         | Mutant::LeaderGivesUpKeys
         | Mutant::UnusedKeysCounted

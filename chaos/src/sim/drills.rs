@@ -12,13 +12,17 @@ use super::faults::disks::restore_with_memory;
 use super::faults::half_dead::Harm;
 use super::healing::attest;
 use super::host::{Crash, Host};
+use super::keys::pair;
 use super::network::{Filter, LinkConditions, Machine};
 use super::operator::Operator;
 use super::spare::try_promise;
 use super::world::World;
 
 /// The number of stories.
-pub const COUNT: u64 = 13;
+pub const COUNT: u64 = 14;
+
+/// The story in which an automatic key changes its keystore.
+pub const KEYSTORE_CHANGES: u64 = 13;
 
 /// Why a story has another end.
 pub(super) type Ended = Result<(), String>;
@@ -83,6 +87,7 @@ impl Drill {
             10 => return self.far_leader_loses_power().await,
             11 => return self.baker_asks_far_followers().await,
             12 => return self.first_entries_are_lost().await,
+            KEYSTORE_CHANGES => return self.keystore_changes().await,
             _ => return self.disks_stall().await,
         };
         let stopped = (self.leader.machine, Crash::Kill);
@@ -250,6 +255,33 @@ impl Drill {
             }
             let is_back = self.world.leader() == Some(one);
             expect(stall < 2 || !is_back, "the leader moves back and forth")?;
+        }
+        Ok(())
+    }
+
+    /// An automatic key moves into HSMs and back at every stage of a request, which the baker then retries. That may
+    /// cost the message in flight, and the checker makes sure that it never produces a second signature.
+    async fn keystore_changes(&mut self) -> Ended {
+        let world = Arc::clone(&self.world);
+        let key = world.plan.keys.first().and_then(|plan| pair(plan.curve, plan.set)).ok_or("there is no key")?;
+        let machine = self.leader.machine;
+
+        for delay_ms in [100, 16, 8, 4, 2, 0] {
+            for into_hsm in [true, false] {
+                let move_key = async {
+                    sleep(ms(delay_ms)).await;
+                    for host in world.hosts() {
+                        host.hsm.store(&key, into_hsm);
+                    }
+                };
+                tokio::join!(self.signs(machine, 500), move_key);
+
+                // The first retry comes before the nodes have reported their new keystores, and the second one after.
+                attest(&world, machine, self.level, ms(500)).await;
+                sleep(ms(1_000)).await;
+                attest(&world, machine, self.level, ms(500)).await;
+                expect(self.signs(machine, 500).await, "a key doesn't sign the next level after it has moved")?;
+            }
         }
         Ok(())
     }

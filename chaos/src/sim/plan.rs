@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tezos::{ChainId, Curve, Level, LevelRound, PublicKey, PublicKeyHash, Round};
 
 use super::dice::{Dice, RngStream};
+use super::drills;
 use super::features::Features;
 use super::keys::{pair, request_key};
 use super::network::{LinkConditions, Machine};
@@ -190,7 +191,10 @@ impl Plan {
         let level_ms = level_ms.max(if theme == Theme::Traitor { 1_000 } else { 0 });
         // For these bakers, this is a round.
         let level_ms = if features.redundant_bakers { 300 } else { level_ms };
-        let keys = keys(&mut dice, theme, features);
+        let keys = match theme == Theme::Drills && seed % drills::COUNT == drills::KEYSTORE_CHANGES {
+            true => vec![KeyPlan { signatures: SignatureMode::Auto, ..moved(&mut dice, 0) }],
+            false => keys(&mut dice, theme, features),
+        };
         let mut plan = Self {
             seed,
             span,
