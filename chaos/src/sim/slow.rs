@@ -241,7 +241,7 @@ impl Trial {
     fn check_settled(&mut self, since: Duration, settled_period: Duration) {
         let total = terms::unscheduled(&self.world, since);
         let late = terms::unscheduled(&self.world, self.world.history.elapsed().saturating_sub(settled_period));
-        if total > TERMS_MAX || late > 0 {
+        if total > TERMS_MAX || (late > 0 && !terms::only_corrects_a_rotation(&self.world, since)) {
             self.problems
                 .push(format!("leadership did not settle ({total} terms, {late} in the last {settled_period:?})"));
         }

@@ -45,6 +45,15 @@ pub(super) fn unscheduled(world: &World, since: Duration) -> usize {
     all(world).iter().filter(|term| term.began >= since && !term.is_rotation).count()
 }
 
+/// Returns whether the only unscheduled term since `since` directly follows a rotation. A slow device shows only once
+/// it signs, so the leader's first chance to react can come that late.
+pub(super) fn only_corrects_a_rotation(world: &World, since: Duration) -> bool {
+    let terms = all(world);
+    let mut pairs = terms.iter().zip(terms.iter().skip(1));
+    unscheduled(world, since) == 1
+        && pairs.any(|(previous, term)| previous.began >= since && previous.is_rotation && !term.is_rotation)
+}
+
 impl fmt::Display for Term {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let leader = self.leader.map_or_else(|| "nobody".to_owned(), |node| format!("n{node}"));
