@@ -1,6 +1,6 @@
 //! A rolling upgrade during random faults.
 //!
-//! This is an approximation: an old node runs the current code behind an [`OldTransport`]. The tests in
+//! This is an approximation: an old node runs the current code behind an `OldTransport`. The tests in
 //! `tests/compatibility` run the released binaries.
 
 mod wire;
