@@ -17,7 +17,7 @@ use super::faults::half_dead::Harm;
 use super::faults::start_fault;
 use super::healing::{BOUND, attest, sign_level};
 use super::host::Crash;
-use super::network::Machine;
+use super::network::{Filter, Machine};
 use super::request::SERVER_TIMEOUT;
 use super::world::World;
 
@@ -62,8 +62,15 @@ pub(super) async fn try_promise(
     let began = Instant::now();
     let gap_max = if world.plan.features.turn_ms.is_some() { TRANSFER_GAP } else { Duration::ZERO };
     let mut green = BTreeMap::<Machine, Range<Instant>>::new();
+    let mut leader = world.leader();
     while green.values().all(|period| period.end.duration_since(period.start) < GREEN) {
         let now = Instant::now();
+        let previous = std::mem::replace(&mut leader, world.leader());
+        let has_rotated = previous != leader && world.plan.features.turn_ms.is_some();
+        if has_rotated && harm.as_ref().is_some_and(|(_, harm)| is_dormant(harm, previous)) {
+            green.values_mut().for_each(|period| *period = now..now);
+        }
+
         for machine in machines {
             if world.host(*machine).and_then(|host| host.may_fail()) > Some(0) {
                 green.entry(*machine).or_insert(now..now).end = now;
@@ -99,6 +106,12 @@ pub(super) async fn try_promise(
     }
     end(harm);
     world.history.fault_ended(fault);
+}
+
+/// Returns whether `harm` has no effect under this leader. Nobody sends entries to a leader, so the status gets its five
+/// seconds to notice their loss only once that node has stepped down.
+fn is_dormant(harm: &Harm, leader: Option<Machine>) -> bool {
+    matches!(harm, Harm::Links(links, Filter::Raft) if links.iter().all(|(_, to)| Some(*to) == leader))
 }
 
 /// Reports that no status stays green. That is right only if the operator has left a key that no node can sign with.
