@@ -102,7 +102,10 @@ struct Opened {
 impl Opened {
     /// Opens all key files, and checks the configuration of the other keystores.
     fn open(&mut self, config: &[KeystoreConfig]) -> (Secrets, Result<(), ExitError>) {
-        let (mut signers, mut shares, mut errors) = (Signers::new(), Shares::new(), Vec::new());
+        let mut signers = Signers::new();
+        let mut shares = Shares::new();
+        let mut errors = Vec::new();
+
         // The secret of a file that is gone leaves the memory with this.
         let before = std::mem::take(self);
         for keystore in config {
@@ -140,9 +143,12 @@ impl Opened {
             self.signers.insert(mark, Arc::clone(&signer));
             let key = signer.public_key().hash();
             check_name(path, &key)?;
-            let twice =
-                |_| ExitError::new(Exit::Config, format!("{key} is in two key directories; remove {}", path.display()));
-            all.insert(key, signer).map(twice).map_or(Ok(()), Err)
+
+            if all.insert(key, signer).is_some() {
+                let message = format!("{key} is in two key directories; remove {}", path.display());
+                return Err(ExitError::new(Exit::Config, message));
+            }
+            Ok(())
         };
         let errors = files.iter().zip(opened).filter_map(|(path, key)| key.and_then(|key| add(path, key)).err());
         join(&Vec::from_iter(errors))

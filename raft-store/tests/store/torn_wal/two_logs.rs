@@ -25,7 +25,8 @@ async fn a_hole_between_two_logs_is_refused_r8() {
     let newer = newest_log(&path);
     fs::copy(&newer, in_killed(&newer)).unwrap();
     let killed = Killed { path: killed.clone(), _keep: keep, guarded: 0, synced: 0 };
-    let (written, entries) = (wal::records(&older), 10 + ends.len());
+    let written = wal::records(&older);
+    let entries = 10 + ends.len();
     let whole = ends.pop().unwrap();
     assert!(ends.len() > 1 && whole == written.len());
     for end in ends {
