@@ -1,12 +1,13 @@
 //! The facts together with what follows from them. `--json` prints this, so fields are only added.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 use tezos::{Kind, Level, PublicKeyHash};
 
-use crate::diagnose::{bakers, diagnose, waits};
+use crate::diagnose::{bakers, diagnose, load_balancers, waits};
 use crate::words::count;
 use crate::{Code, Cost, Facts, Finding, Headline, KeyFacts, Problem, UnsignedRequest};
 
@@ -34,6 +35,8 @@ pub struct Status {
     pub keys: Vec<KeyToday>,
     /// The last requests that were not signed, the newest first.
     pub unsigned: Vec<UnsignedRequest>,
+    /// Each host that regularly sends health checks, with the IDs of the running nodes that it checks.
+    pub load_balancers: BTreeMap<IpAddr, BTreeSet<u64>>,
 }
 
 /// What a key has done today: in this cycle, or since midnight UTC if no octez-node tells the cycle.
@@ -84,6 +87,7 @@ impl Status {
             signing: Headline::of(&facts, &problems),
             not_baking: problems.first().filter(|it| it.stops_baking()).map(Problem::to_string),
             problems: Some(problems),
+            load_balancers: load_balancers(&Vec::from_iter(facts.answering())),
             keys,
             unsigned,
             facts,

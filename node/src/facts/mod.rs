@@ -1,7 +1,9 @@
 //! Collects what this node knows of its cluster, for the crate `status`. Nothing here judges.
 
 mod clocks;
+mod host_report;
 mod keys;
+mod membership;
 mod notes;
 mod records;
 mod roster;
@@ -24,7 +26,9 @@ use serde::de::DeserializeOwned;
 use status::{Facts, NodeFacts, NodeReport, Role, Status};
 
 pub(crate) use self::clocks::leader_clock;
+pub use self::host_report::HostReport;
 pub(crate) use self::keys::signed;
+pub use self::membership::{Membership, SignedMembership};
 pub use self::roster::{Roster, RosterKey, Server};
 use crate::cluster::{Capabilities, Cluster, View};
 use crate::config::Config;

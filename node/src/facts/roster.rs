@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use rules::command::BAKERS_FORMAT;
+use rules::member::Fingerprint;
 use rules::names::{Address, NodeName};
 use rules::state::{Chains, KeyRole};
 use serde::{Deserialize, Serialize};
-use status::{KeyFacts, NodeReport};
+use status::{Baker, KeyFacts, NodeReport};
 use tezos::message::OperationName;
 use tezos::{ChainId, Kind, Level, PublicKey, PublicKeyHash};
 
@@ -18,6 +19,8 @@ const LEVELS_MAX: usize = 8;
 /// The nodes and keys of a cluster. No field can hold free text.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Roster {
+    /// The ID of the cluster, in hexadecimal. Version 0.7.0 doesn't report it.
+    pub cluster_id: Option<String>,
     /// The voters, the one that was asked first.
     pub nodes: Vec<Server>,
     /// Whether they take requests only over HTTPS.
@@ -44,6 +47,8 @@ pub struct Server {
     pub ops_port: u16,
     /// Whether the node that was asked hears it.
     pub answers: bool,
+    /// The fingerprint of its identity key. Version 0.7.0 doesn't report it.
+    pub fingerprint: Option<Fingerprint>,
 }
 
 /// An enabled key.
@@ -53,6 +58,8 @@ pub struct RosterKey {
     pub key: PublicKeyHash,
     /// How the baker uses it.
     pub role: KeyRole,
+    /// The delegate that it signs for, with that delegate's active and pending keys, if the chain monitor knows them.
+    pub delegate: Option<Baker>,
     /// The chains that it signs on, unless that is any.
     pub chains: Option<Vec<ChainId>>,
     /// The keys that may sign its requests. Without any, everybody may ask.
@@ -104,7 +111,13 @@ impl Observer {
             let (signer, ops_port) = node.facts.note.ports.clone().or_else(usual)?;
             Some((
                 facts.me != Some(node.id),
-                Server { name: name.parse().ok()?, signer, ops_port, answers: node.answers() },
+                Server {
+                    name: name.parse().ok()?,
+                    signer,
+                    ops_port,
+                    answers: node.answers(),
+                    fingerprint: Some(node.fingerprint),
+                },
             ))
         };
         let mut nodes =
@@ -118,6 +131,7 @@ impl Observer {
             RosterKey {
                 key: key.hash,
                 role: key.policy.role,
+                delegate: key.baker.clone(),
                 chains: match &key.policy.chains {
                     Chains::Listed(chains) => Some(chains.keys().copied().collect()),
                     Chains::Any { .. } => None,
@@ -136,6 +150,7 @@ impl Observer {
         let active_log_format = self.cluster.replica().map_or(0, |replica| replica.state().format);
         let on_demand = (active_log_format..=BAKERS_FORMAT).rfind(|format| self.cluster.supports_format(*format));
         Roster {
+            cluster_id: facts.cluster_id.clone(),
             nodes: nodes.into_iter().map(|(_, node)| node).collect(),
             https: config.signer.tls.is_some(),
             deadline_ms: milliseconds(config.times.deadline),

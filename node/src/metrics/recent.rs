@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,8 @@ const NEW_MAX: usize = 10;
 const OLD_MAX: usize = 2;
 /// As many as the page shows.
 const LEVELS_MAX: usize = 100;
+/// How many pairs of a host and a key are remembered.
+const DELIVERIES_MAX: usize = 4096;
 
 /// What a client of this node has got for one request.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -40,6 +43,8 @@ pub struct Answer {
 pub(crate) struct Recent {
     minutes: VecDeque<(Instant, Speed)>,
     unsigned: BTreeMap<(Option<PublicKeyHash>, &'static str, Reason), (Instant, Unsigned)>,
+    /// When each host last received a consensus signature from each key.
+    deliveries: BTreeMap<(IpAddr, PublicKeyHash), Instant>,
 }
 
 impl Recent {
@@ -57,6 +62,20 @@ impl Recent {
         {
             before.in_a_row = 0;
         }
+    }
+
+    pub(crate) fn delivered(&mut self, host: IpAddr, key: PublicKeyHash) {
+        // Active bakers reappear with their next request.
+        if self.deliveries.len() >= DELIVERIES_MAX {
+            self.deliveries.clear();
+        }
+        self.deliveries.insert((host, key), Instant::now());
+    }
+
+    /// Returns the age in seconds of each key's last consensus signature for a host.
+    pub(crate) fn deliveries_to(&self, host: IpAddr) -> BTreeMap<PublicKeyHash, u64> {
+        let deliveries = self.deliveries.iter().filter(|((recipient, _), _)| *recipient == host);
+        deliveries.map(|((_, key), at)| (*key, at.elapsed().as_secs())).collect()
     }
 
     pub(crate) fn not_signed(&mut self, kind: &'static str, mut new: Unsigned) {

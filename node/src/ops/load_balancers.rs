@@ -88,8 +88,13 @@ mod tests {
     fn only_the_servers_of_quorate_are_replaced() {
         let file =
             |line| format!("backend quorate\n    retries 9\n{line}backend mine\n    server a b:1 check port 2\n");
-        let server =
-            Server { name: "n4".parse().unwrap(), signer: "n4:1".parse().unwrap(), ops_port: 2, answers: true };
+        let server = Server {
+            name: "n4".parse().unwrap(),
+            signer: "n4:1".parse().unwrap(),
+            ops_port: 2,
+            answers: true,
+            fingerprint: None,
+        };
         let new = with_servers(&file("    server n1 n1:1 check port 2\n"), &[server]);
         assert_eq!(new, file("    server n4 n4:1 check port 2\n"));
     }

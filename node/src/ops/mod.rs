@@ -57,10 +57,13 @@ impl Ops {
 impl Handler for Ops {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let health = self.monitor.health();
+        let caller = request.extensions().get::<SocketAddr>().map(|address| address.ip().to_canonical());
         let response = match (request.uri().path(), &self.observer) {
             ("/", Some(observer)) => html(status::page(&observer.status())),
             ("/haproxy.cfg", Some(observer)) => haproxy(observer),
             ("/nodes", Some(observer)) => reply::json(StatusCode::OK, &json!(observer.roster())),
+            ("/membership", Some(observer)) => membership(observer, request.uri().query()),
+            ("/baker-host", Some(observer)) => reply::json(StatusCode::OK, &json!(observer.host_report(caller))),
             ("/baking", Some(observer)) => match observer.status().not_baking {
                 None => reply::json(StatusCode::OK, &json!({ "status": "ok" })),
                 Some(reason) => {
@@ -70,8 +73,8 @@ impl Handler for Ops {
             },
             ("/livez", _) => health_response(self.monitor.is_alive(), &health, &[]),
             ("/readyz", observer) => {
-                if let Some((observer, client)) = observer.as_ref().zip(request.extensions().get::<SocketAddr>()) {
-                    observer.notes.lock().checked_by(client.ip().to_canonical());
+                if let Some((observer, client)) = observer.as_ref().zip(caller) {
+                    observer.notes.lock().checked_by(client);
                 }
                 health_response(health.is_ready(), &health, &health.failed)
             }
@@ -101,6 +104,19 @@ impl Handler for Ops {
         let allowed = HeaderValue::from_static("GET, HEAD");
         response.headers_mut().insert(header::ALLOW, allowed);
         response
+    }
+}
+
+fn membership(observer: &Observer, query: Option<&str>) -> Response<Full<Bytes>> {
+    let digits = query.and_then(|query| query.strip_prefix("nonce=")).unwrap_or_default();
+    let mut nonce = [0; 32];
+    if hex::decode_to_slice(digits, &mut nonce).is_err() {
+        return reply::json(StatusCode::BAD_REQUEST, &json!({ "error": "expected ?nonce= and 64 hexadecimal digits" }));
+    }
+
+    match observer.signed_membership(&nonce) {
+        Some(signed) => reply::json(StatusCode::OK, &json!(signed)),
+        None => reply::empty(StatusCode::SERVICE_UNAVAILABLE),
     }
 }
 

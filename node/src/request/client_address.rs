@@ -28,6 +28,11 @@ impl ClientAddress {
         }
     }
 
+    /// Returns the host that opened the connection, ignoring any client that it reports.
+    pub(crate) fn host(self) -> Option<IpAddr> {
+        self.connection.map(|address| address.to_canonical())
+    }
+
     /// Returns whether there is anything to show.
     pub(crate) const fn is_known(self) -> bool {
         self.connection.is_some() || self.reported.is_some()

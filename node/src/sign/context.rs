@@ -133,8 +133,14 @@ impl<'request> RequestContext<'request> {
             let error = unsigned.as_ref().map(|(.., text)| text.clone());
             drop(metrics.answers.send(Answer { key, place: place(), took, error }));
         }
+        let consensus_kind = Kind::ALL.iter().copied().find(|candidate| candidate.name() == kind);
         let Some((_, reason, text)) = unsigned else {
-            return metrics.recent.lock().signed(key, kind, took);
+            let mut recent = metrics.recent.lock();
+            // Any wallet can request an operation, so only a consensus message shows that a baker is connected.
+            if let Some(host) = client.host().filter(|_| consensus_kind.is_some()) {
+                recent.delivered(host, key);
+            }
+            return recent.signed(key, kind, took);
         };
         // A level that is far too high would move the strip on the page.
         let is_wild = matches!(reason, Reason::AboveHead | Reason::TooFarAhead | Reason::ChainNotAllowed);
@@ -144,7 +150,7 @@ impl<'request> RequestContext<'request> {
             last: UnsignedRequest { reason, kind: kind.to_owned(), key: enrolled, text, sender, count: 1, age_s: 0 },
             asked: key,
             generation: known.enrolled.map(|key| key.generation),
-            kind: Kind::ALL.iter().copied().find(|it| it.name() == kind),
+            kind: consensus_kind,
             in_a_row: 1,
             levels: level.into_iter().collect(),
         };

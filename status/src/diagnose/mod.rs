@@ -11,6 +11,7 @@ mod shares;
 
 pub(crate) use keys::waits;
 pub use keys::{needed_keys, voting_command};
+pub(crate) use nodes::load_balancers;
 pub use nodes::unknown_to;
 
 use std::collections::BTreeSet;

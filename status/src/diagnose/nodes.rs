@@ -1,6 +1,7 @@
 //! Finds the nodes that do not do their part, and those that soon may not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use rules::member::{DiskHealth, Power};
 use rules::state::NodeStatus;
@@ -195,17 +196,24 @@ pub fn unknown_to(facts: &Facts, node: &NodeReport) -> String {
     )
 }
 
+/// Returns each host that regularly sends health checks, with the IDs of the nodes that receive them.
+pub(crate) fn load_balancers(nodes: &[&NodeReport]) -> BTreeMap<IpAddr, BTreeSet<u64>> {
+    let checked_by = |host: &IpAddr| {
+        nodes.iter().filter(|node| node.facts.note.checks.contains_key(host)).map(|node| node.id).collect()
+    };
+    let checks = nodes.iter().flat_map(|node| &node.facts.note.checks);
+    checks.filter(|(_, count)| **count >= CHECKS_MIN).map(|(host, _)| (*host, checked_by(host))).collect()
+}
+
 /// Names the nodes that a load balancer does not check. Only for clusters of `quorate setup`: elsewhere, each node
 /// may have a separate checker, such as a kubelet.
 fn balancers(facts: &Facts, nodes: &[&NodeReport]) -> Vec<Problem> {
     let Some(connect) = &facts.connect else { return Vec::new() };
-    let clients = nodes.iter().flat_map(|node| &node.facts.note.checks);
-    let balancers: BTreeSet<_> = clients.filter(|(_, count)| **count >= CHECKS_MIN).map(|(client, _)| client).collect();
-    let knows = |client, node: &&NodeReport| node.facts.note.checks.contains_key(client);
+    let balancers = load_balancers(nodes);
     // The others may be monitors.
-    let has_spare = balancers.iter().any(|client| nodes.iter().filter(|node| knows(*client, node)).count() > 1);
-    let problems = balancers.iter().filter_map(|balancer| {
-        let unknown: Vec<_> = nodes.iter().filter(|node| !knows(*balancer, node)).collect();
+    let has_spare = balancers.values().any(|known| known.len() > 1);
+    let problems = balancers.iter().filter_map(|(balancer, known)| {
+        let unknown: Vec<_> = nodes.iter().filter(|node| !known.contains(&node.id)).collect();
         let what = format!("The load balancer {balancer} does not know {}", and(unknown.iter().map(|it| &it.name)));
         let problem = Problem::new(Code::Balancer, if has_spare { Cost::Later } else { Cost::Soon }, what);
         let next = "Your baker stops if the other nodes fail. To update it, and to test the firewalls, run there";
