@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Stand-ins for octez-client, octez-baker, octez-signer and octez-node, by the name of the program.
+"""Stand-ins for octez-client, octez-baker, octez-signer, octez-node, Signatory and TezSign, by the name of the program.
 
 They follow octez's source of August 2026 in their files, options and requests, and refuse what it refuses. `install.sh` sets them up.
 """

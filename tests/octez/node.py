@@ -53,11 +53,12 @@ def serve(address: str, answer: Callable[[str, Any], tuple[int, object]]) -> Thr
 
 def main(words: list[str]) -> None:
     addresses = take(words, "--rpc-addr")
+    unrestricted = take(words, "--allow-all-rpc") + [address for address in addresses if address.startswith("127.")]
     take(words, "--data-dir")
     if words != ["run"]:
         raise OSError(f"unknown command {words}")
     # The address that it listens on chooses the access list, not that of the caller.
-    servers = [serve(address, answer if address.startswith("127.") else answer_if_allowed) for address in addresses]
+    servers = [serve(address, answer if address in unrestricted else answer_if_allowed) for address in addresses]
     for server in servers:
         threading.Thread(target=server.serve_forever).start()
 
