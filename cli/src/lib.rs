@@ -2,6 +2,7 @@
 //! which imports nothing from here.
 
 mod activation;
+mod baker_host;
 pub mod commands;
 pub mod dev;
 pub mod keys_file;

@@ -52,4 +52,4 @@ pub const TWO_BAKERS: &str = "\
 Two bakers on one key are experimental. Read two-bakers.md first: they do not save a seed nonce.
 - Start both with `--record-state` and the same vote file.
 - Start only the second with `--pre-emptive-forge-time 0`, so that the first makes the blocks and keeps their nonces.
-- Bind each to its DAL node with `BindsTo=`, `After=` and `WantedBy=`, so that it stops and starts with that node.";
+- Bind each to its DAL node with `BindsTo=` and `After=`, and add `Wants=` for the baker to the DAL node's unit.";

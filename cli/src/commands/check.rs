@@ -2,22 +2,28 @@
 
 pub(super) mod baker;
 mod cluster;
+mod connected;
 pub(super) mod devices;
 pub(super) mod findings;
+mod following;
 mod machine;
+pub(super) mod ports;
 mod requests;
-mod signers;
-pub(super) mod wallets;
+pub(super) mod signers;
+mod wallets;
 
 use std::path::Path;
 
 use node::exit::ExitError;
+use status::Cost;
 
-use self::findings::Findings;
+use self::findings::{Findings, found};
 use super::CONFIG;
-use crate::local::balancer::{Balancer, USUAL};
+use crate::baker_host::connection::{Connection, Slot};
+use crate::baker_host::frontend::USUAL;
+use crate::baker_host::survey::Survey;
 use crate::local::machine::Machine;
-use crate::local::runtime;
+use crate::local::{output, runtime};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Check {
@@ -33,9 +39,19 @@ impl Check {
     pub(super) fn run(&self, file: &Path) -> Result<(), ExitError> {
         let mut findings = Findings::default();
         let machine = &Machine { file: file.to_owned() };
-        let balancer = Balancer::read(machine).ok().flatten();
-        let has_no_node =
-            (file == Path::new(CONFIG) || balancer.is_some()) && file.try_exists().is_ok_and(|exists| !exists);
+        let mut connections = Vec::new();
+        let mut is_baker_host = false;
+        for slot in Slot::used(machine) {
+            match Connection::load(&slot) {
+                Ok(Some(connection)) => connections.push(connection),
+                Err(error) if slot.record_file().exists() => findings.report([found(Cost::Soon, error.what)]),
+                // The operator's own configuration can have the same name as ours.
+                Ok(None) | Err(_) => continue,
+            }
+            is_baker_host = true;
+        }
+
+        let has_no_node = (file == Path::new(CONFIG) || is_baker_host) && file.try_exists().is_ok_and(|exists| !exists);
         if self.url.is_none() && !has_no_node {
             Machine::with(file, async |machine| {
                 devices::look(&mut findings, machine);
@@ -45,15 +61,32 @@ impl Check {
                 Ok(())
             })?;
         }
-        runtime()?.block_on(async {
-            match (&self.url, balancer) {
-                (Some(url), _) => baker::look_at(&mut findings, machine, url).await?,
-                (None, Some(it)) => baker::look(&mut findings, machine, &it, it.roster().await.as_ref()).await,
-                (None, None) if has_no_node => baker::look_at(&mut findings, machine, &USUAL.to_string()).await?,
-                (None, None) => {}
-            }
-            Ok::<_, ExitError>(())
-        })?;
+
+        let url = self.url.clone().or_else(|| (has_no_node && !is_baker_host).then(|| USUAL.to_string()));
+        if let Some(url) = url {
+            runtime()?.block_on(baker::look_at(&mut findings, machine, &Survey::take(connections), &url))?;
+        } else if !connections.is_empty() {
+            return runtime()?.block_on(self.check_connections(findings, machine, &Survey::take(connections)));
+        }
         findings.print(self.all)
+    }
+
+    /// Prints one report for each cluster. The first also contains the `findings` so far.
+    async fn check_connections(
+        &self,
+        mut findings: Findings,
+        machine: &Machine,
+        survey: &Survey,
+    ) -> Result<(), ExitError> {
+        let mut result = Ok(());
+        for connection in &survey.connections {
+            if survey.connections.len() > 1 {
+                output::line(&format!("\n== The cluster behind {} ==\n", connection.frontend().url));
+            }
+            baker::look(&mut findings, machine, survey, connection, None).await;
+            let printed = std::mem::take(&mut findings).print(self.all);
+            result = result.and(printed);
+        }
+        result
     }
 }

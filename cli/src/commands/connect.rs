@@ -2,9 +2,11 @@
 //!
 //! **Invariant:** it changes no file of a person without a yes and a copy, and guesses no name.
 
-mod client;
+mod balancer;
+mod follow;
 mod plan;
 mod second_baker;
+mod show;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,20 +16,25 @@ use nix::unistd::Uid;
 use node::config::OPS_PORT;
 use node::exit::{Exit, ExitError};
 use node::facts::Roster;
+use node::request::reply::UNKNOWN_KEY_MARK;
 use rules::names::{Address, PEERS_PORT};
-use status::Cost;
-use status::words::and;
+use status::{Cost, Problem};
 use tezos::{PublicKey, PublicKeyHash};
 
-use self::client::Client;
-use self::plan::Plan;
+use self::plan::{Plan, Target};
 use super::args::key_hash;
-use super::check::baker::{self, closed, firewall, through, try_ports};
+use super::check::baker;
 use super::check::findings::{Findings, found};
-use crate::local::balancer::{self, Balancer, PROGRAM, USUAL, get};
+use super::check::ports::{closed, firewall, through, try_all};
+use crate::baker_host::client::Client;
+use crate::baker_host::connection::Connection;
+use crate::baker_host::frontend::USUAL;
+use crate::baker_host::survey::{Survey, find_needed_keys, real_path};
+use crate::baker_host::{nodes, services};
+use crate::local::http::get;
+use crate::local::line::Line;
 use crate::local::machine::Machine;
-use crate::local::octez::{Line, Program, account};
-use crate::local::old_signer::NO_KEY;
+use crate::local::old_signer::{self, LocalNode, NO_KEY};
 use crate::local::output::{self, note};
 use crate::local::wallets::REQUESTS;
 
@@ -36,14 +43,14 @@ pub(super) struct Connect {
     /// Address of any node. Default: those that the load balancer knows
     #[arg(value_name = "ADDRESS", value_parser = node_address)]
     node: Option<Address>,
-    /// Give the baker this key too. May be repeated. Default: the keys that its wallet has, or the only one
+    /// Give the baker this key too. May be repeated. Default: the keys in its wallet and its active and pending keys, or the only one
     #[arg(long, value_name = "KEY", value_parser = key_hash)]
     key: Vec<PublicKeyHash>,
     /// Change only this wallet. Default: that of your baker, and each one that has a key of the cluster
     #[arg(long, value_name = "DIR", value_parser = crate::path_argument::parser())]
     base_dir: Option<PathBuf>,
-    /// Address of a new load balancer. Default: 127.0.0.1:6732, or the next free port
-    #[arg(long, value_name = "IP:PORT")]
+    /// Address of the load balancer. Default: 127.0.0.1:6732, or the next free port
+    #[arg(long, value_name = "IP:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
     /// Only create the key with which your baker signs its requests, and print its public key
     #[arg(long, conflicts_with_all = ["node", "key", "listen"])]
@@ -51,6 +58,12 @@ pub(super) struct Connect {
     /// Only show the bakers and signers of this machine, and how to stop them
     #[arg(long, conflicts_with_all = ["node", "key", "listen", "request_key", "base_dir"])]
     show: bool,
+    /// Run in the foreground, and update the load balancers whenever the nodes change. Needed only without systemd
+    #[arg(long, conflicts_with_all = ["node", "key", "listen", "request_key", "base_dir", "show"])]
+    follow: bool,
+    /// Only install and restart the unit that runs `--follow`. The package does this when it is upgraded
+    #[arg(long, hide = true, exclusive = true)]
+    install_follower: bool,
     /// Run the commands without a question
     #[arg(long)]
     yes: bool,
@@ -65,59 +78,109 @@ fn node_address(text: &str) -> Result<Address, &'static str> {
     }
 }
 
+fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let address = text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+    address.ok_or("expected an IP address and a port, such as 127.0.0.1:6732")
+}
+
 impl Connect {
     pub(super) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let programs = Program::all();
-        let stoppable = Vec::from_iter(programs.iter().filter(|it| !it.is_one_of(&machine.signers())).cloned());
-        if self.show {
-            show(&stoppable);
+        if self.follow {
+            return follow::run(machine).await;
+        }
+        if self.install_follower {
+            return if services::uses_systemd(machine) { services::start_follower() } else { Ok(()) };
+        }
+        if self.show || self.request_key {
+            let survey = Survey::take(Connection::all(machine).into_iter().flatten().collect());
+            if self.request_key {
+                return self.request_key(&survey).await;
+            }
+            show::run(machine, &survey.programs);
             return Ok(());
         }
-        let mut clients = Client::all(&programs, self.base_dir.as_deref())?;
-        if self.request_key {
-            return self.request_key(Client::only_baker(&clients)?).await;
-        }
-        let old = Balancer::read(machine)?;
-        if old.is_none() && clients.is_empty() && self.listen.is_none() && machine.has_node() {
+
+        let survey = take_survey(machine)?;
+        let has_wallet = self.named_wallet(&survey)?.is_some() || !survey.clients().is_empty();
+        if survey.connections.is_empty() && !has_wallet && self.listen.is_none() && machine.has_node() {
             return Err(ExitError::failed(
                 "this machine has a node, and no baker was found here. Run this on the machine of your baker.",
             ));
         }
-        let roster = self.roster(old.as_ref()).await?;
-        if let Some(key) = self.key.iter().find(|key| roster.keys.iter().all(|it| it.key != **key)) {
+        match &self.node {
+            Some(node) => self.connect(machine, &survey, &roster_from(node).await?).await,
+            None => self.reconnect(machine, &survey).await,
+        }
+    }
+
+    /// Repeats `connect` for every cluster that this host remembers.
+    async fn reconnect(&self, machine: &Machine, survey: &Survey) -> Result<(), ExitError> {
+        let needs_address =
+            |why: &str| ExitError::new(Exit::Config, format!("{why}name a node that runs: quorate connect ADDRESS"));
+        if survey.connections.is_empty() {
+            return Err(needs_address(""));
+        }
+        if survey.connections.len() > 1 && (self.base_dir.is_some() || self.listen.is_some() || !self.key.is_empty()) {
+            return Err(needs_address("this host uses several clusters, so "));
+        }
+
+        let mut errors = Vec::new();
+        for connection in &survey.connections {
+            errors.extend(match nodes::best_roster(&connection.record).await {
+                Some(roster) => self.connect(machine, survey, &roster).await.err(),
+                None => Some(needs_address(&format!("no node behind {} responds, so ", connection.frontend().url))),
+            });
+        }
+        let merge = |first: ExitError, next| ExitError::new(first.exit, format!("{first}\n{next}").trim());
+        errors.into_iter().reduce(merge).map_or(Ok(()), Err)
+    }
+
+    async fn connect(&self, machine: &Machine, survey: &Survey, roster: &Roster) -> Result<(), ExitError> {
+        let keys = Vec::from_iter(roster.keys.iter().map(|key| key.key));
+        if let Some(key) = self.key.iter().find(|key| !keys.contains(key)) {
             return Err(ExitError::failed(format!(
                 "this cluster does not sign with {key}. On a node, run: quorate key list"
             )));
         }
-        let mut findings = Findings::default();
-        let balancer = match old {
-            Some(old) => self.update(machine, &old, &roster, &clients)?,
-            None => Balancer::new(&roster, machine, self.listen, &programs)?,
-        };
-        let url = balancer.url();
-        let mut is_other = join_all(clients.iter().map(|it| it.has_other_chain(&roster))).await.into_iter();
-        let mut signers = stoppable.as_slice();
-        for client in clients.extract_if(.., |_| is_other.next() == Some(true)) {
-            // Its baker may need one.
-            signers = &[];
-            note(&format!(
-                "The wallet {} is left as it is: its octez-node is on another network. Give that baker another key.",
-                client.wallet.0.display()
-            ));
+        let tried = try_all(roster).await;
+        if tried.iter().all(|(_, round_trip)| round_trip.is_err()) {
+            let problems = status::numbered(&closed(&tried).await);
+            return Err(ExitError::failed(format!("nothing was changed.\n\n{}", problems.trim_end())));
         }
-        second_baker::check(&clients, (&roster, &balancer), &self.key).await?;
-        self.start(machine, &balancer, &roster, &mut findings).await?;
-        let mut answers = join_all(roster.nodes.iter().map(|node| through(&url, node))).await.into_iter();
-        if answers.any(|problem| problem.is_none()) {
-            let plan = Plan::new(signers, &clients, (&roster, &url), &self.key).await?;
+
+        let mut connection = balancer::select(machine, survey, roster, self.listen, self.yes).await?;
+        let mut clients =
+            self.named_wallet(survey)?.map_or_else(|| survey.clients_for(&connection), |client| vec![client]);
+        // A baker that we don't connect may still need the old signer.
+        let has_other_bakers =
+            remove_other_networks(&mut clients, roster).await || survey.bakers_without_wallet().next().is_some();
+        let retirable = if has_other_bakers { &[] } else { keys.as_slice() };
+        find_needed_keys(&mut clients, roster).await;
+        second_baker::check(&clients, (roster, &connection.record), &self.key).await?;
+
+        // Even if we can't tell which wallet to change, the operator gets a load balancer.
+        let targets = plan::targets(&clients, roster, &self.key);
+        remember(&mut connection, targets.as_deref().unwrap_or_default());
+        let mut findings = Findings::for_connect();
+        findings.report(earlier_balancer(survey, &connection).await);
+        self.install_haproxy()?;
+        balancer::start(machine, &mut connection, roster).await?;
+
+        let frontend = connection.frontend();
+        let unready = join_all(roster.nodes.iter().map(|node| through(&frontend.url, &node.name))).await;
+        if unready.iter().any(Option::is_none) {
+            let signers =
+                old_signer::search(&survey.programs, &[], &keys, &LocalNode::on_baker_host(machine, &keys)).await;
+            let plan = Plan::new(&targets?, &frontend, &signers, retirable).await;
             self.agree(&[&*plan.lines, &plan.starts].concat())?;
             execute(&plan.lines, &plan.starts)?;
             plan.check_imports()?;
             execute(&plan.starts, &[])?;
             plan.finish(&mut findings);
         }
+
         note("");
-        baker::look(&mut findings, machine, &balancer, Some(&roster)).await;
+        baker::look(&mut findings, machine, &take_survey(machine)?, &connection, self.base_dir.as_deref()).await;
         findings.title = None;
         findings.print(true)?;
         if roster.nodes.len() > 1 {
@@ -126,99 +189,19 @@ impl Connect {
         Ok(())
     }
 
-    /// Returns the cluster, with the nearest node first: that one gets the requests.
-    async fn roster(&self, old: Option<&Balancer>) -> Result<Roster, ExitError> {
-        let known = async { old?.roster().await };
-        let mut roster = match &self.node {
-            Some(node) => match balancer::roster(node).await {
-                Ok(roster) => roster,
-                Err(Some(why)) => return Err(ExitError::failed(format!("{node} {why}."))),
-                Err(None) => {
-                    let signer = Address::typed(node.host(), USUAL.port()).unwrap_or_default();
-                    return Err(ExitError::failed(format!(
-                        "{} does not answer on port {}. Is Quorate running there? If your nodes have a firewall,\n\
-                         run on each of them:\n\n    {}",
-                        node.bare_host(),
-                        node.port(),
-                        firewall(&signer, node.port()).await
-                    )));
-                }
-            },
-            None => known
-                .await
-                .ok_or_else(|| ExitError::new(Exit::Config, "name a node that runs: quorate connect ADDRESS"))?,
-        };
-        let tried = join_all(roster.nodes.iter().map(async |node| (node, try_ports(node).await))).await;
-        if tried.iter().all(|(_, trip)| trip.is_err()) {
-            return Err(ExitError::failed(format!(
-                "nothing was changed.\n\n{}",
-                status::numbered(&closed(&tried).await).trim_end()
-            )));
-        }
-        // Small differences are noise.
-        let mut sorted = Vec::from_iter(
-            tried.into_iter().map(|(node, trip)| (trip.map_or(u128::MAX, |it| it.as_millis() / 20), node.clone())),
-        );
-        sorted.sort_by_key(|(distance, _)| *distance);
-        roster.nodes = sorted.into_iter().map(|(_, node)| node).collect();
-        Ok(roster)
+    fn named_wallet<'a>(&self, survey: &'a Survey) -> Result<Option<Client<'a>>, ExitError> {
+        self.base_dir.as_deref().map(|dir| Client::named(&survey.programs, dir)).transpose()
     }
 
-    /// Returns the load balancer with the new nodes. Those of another cluster need a yes.
-    fn update(
-        &self,
-        machine: &Machine,
-        old: &Balancer,
-        roster: &Roster,
-        clients: &[Client<'_>],
-    ) -> Result<Balancer, ExitError> {
-        let (url, known) = (old.url(), old.nodes());
-        if self.listen.is_some_and(|it| url != format!("http://{it}")) {
-            let file = Balancer::file(machine);
-            return Err(ExitError::failed(format!(
-                "change `bind` in {}, then run this without --listen",
-                file.display()
-            )));
+    fn install_haproxy(&self) -> Result<(), ExitError> {
+        if Path::new(services::HAPROXY).exists() {
+            return Ok(());
         }
-        let asked = Vec::from_iter(clients.iter().flat_map(|it| it.asks(&url)));
-        let has_keys = asked.is_empty() || roster.keys.iter().any(|it| asked.contains(&it.key));
-        let stay = roster.nodes.iter().filter(|node| known.iter().any(|it| it.signer == node.signer)).count();
-        if stay == 0 || !has_keys && stay < known.len() {
-            let (old, new) = (and(known.iter().map(|it| &it.signer)), and(roster.nodes.iter().map(|it| &it.signer)));
-            let lacks =
-                if has_keys { "" } else { "\nWARNING: that cluster has none of the keys that your baker asks for." };
-            note(&format!("The load balancer asks {old}.\nIt will ask {new} instead.{lacks}"));
-            output::confirm("Is that your cluster now?", self.yes)?;
-        }
-        Ok(old.with_nodes(roster))
-    }
-
-    async fn start(
-        &self,
-        machine: &Machine,
-        new: &Balancer,
-        roster: &Roster,
-        findings: &mut Findings,
-    ) -> Result<(), ExitError> {
-        if !Path::new(PROGRAM).exists() {
-            note("HAProxy is not installed.");
-            let apt = |words: &str| Line::of(Uid::effective(), words.split(' '));
-            let lines = [apt("apt-get update"), apt("apt-get install -y haproxy")];
-            self.agree(&lines).and_then(|()| execute(&lines, &[]))?;
-        }
-        let usual = format!("http://{USUAL}");
-        let earlier = get(&format!("{usual}/keys/{NO_KEY}"), None).await;
-        if new.url() != usual && earlier.is_ok_and(|got| got.body.contains(node::request::reply::UNKNOWN_KEY_MARK)) {
-            let hint = found(Cost::Nothing, format!("Quorate also answers at {usual}, which was left as it is"));
-            findings.add(
-                "",
-                [hint.next("If that is your earlier load balancer, take Quorate out of it once no wallet uses it.")],
-            );
-        }
-        new.start(machine)?;
-        let names = and(roster.nodes.iter().map(|node| &node.name));
-        note(&format!("HAProxy at {} asks {names}. Its file is {}.", new.url(), Balancer::file(machine).display()));
-        Ok(())
+        note("HAProxy is not installed.");
+        let lines =
+            ["apt-get update", "apt-get install -y haproxy"].map(|words| Line::of(Uid::effective(), words.split(' ')));
+        self.agree(&lines)?;
+        execute(&lines, &[])
     }
 
     /// Shows commands, and asks for a yes.
@@ -232,19 +215,91 @@ impl Connect {
         })
     }
 
-    async fn request_key(&self, client: &Client<'_>) -> Result<(), ExitError> {
+    async fn request_key(&self, survey: &Survey) -> Result<(), ExitError> {
+        let clients = self.named_wallet(survey)?.map_or_else(|| survey.clients(), |client| vec![client]);
+        let client = Client::only_baker(&clients)?;
+        // A new key can't disturb a running baker, so the host's tools may add one to a container's wallet.
+        let from_host = client.container().and_then(|_| Client::of(&[], client.wallet.clone()));
+        let client = from_host.as_ref().filter(|client| client.obstacle.is_none()).unwrap_or(client);
+
         if let Some(create) = client.create_request_key().await {
             let directory = (!client.wallet.0.exists()).then(|| client.prepare());
             let lines = Vec::from_iter(directory.into_iter().chain([create]));
+            if let Some(obstacle) = client.obstacle {
+                return Err(ExitError::failed(format!(
+                    "cannot change {}, because {obstacle}.\nRun this {}, and then repeat this command:\n{}",
+                    client.wallet.0.display(),
+                    client.where_to_run(),
+                    list(&lines)
+                )));
+            }
             self.agree(&lines).and_then(|()| execute(&lines, &[]))?;
         }
-        let shown = client.line(["show", "address", REQUESTS]).run_for("60")?;
-        let key = shown.split_whitespace().find_map(|word| word.parse::<PublicKey>().ok());
+
+        let key = if client.obstacle.is_some() {
+            client.wallet.public_key(REQUESTS)
+        } else {
+            let shown = client.line(["show", "address", REQUESTS]).run_for("60")?;
+            shown.split_whitespace().find_map(|word| word.parse::<PublicKey>().ok())
+        };
         let key = key.ok_or_else(|| ExitError::failed(format!("the wallet has no public key for {REQUESTS}")))?;
         note(&format!("The public key of {REQUESTS} in {} is:", client.wallet.0.display()));
         output::line(&key.to_string());
         Ok(())
     }
+}
+
+fn take_survey(machine: &Machine) -> Result<Survey, ExitError> {
+    Connection::all(machine).into_iter().collect::<Result<_, _>>().map(Survey::take)
+}
+
+async fn roster_from(node: &Address) -> Result<Roster, ExitError> {
+    let what = match nodes::roster(node).await {
+        Ok(roster) => return Ok(roster),
+        Err(Some(why)) => format!("{node} {why}."),
+        Err(None) => format!(
+            "{} does not answer on port {}. Is Quorate running there? If your nodes have a firewall,\n\
+             run on each of them:\n\n    {}",
+            node.bare_host(),
+            node.port(),
+            firewall(&Address::typed(node.host(), USUAL.port()).unwrap_or_default(), node.port()).await
+        ),
+    };
+    Err(ExitError::failed(what))
+}
+
+/// Removes the wallets whose octez-node is on another chain, and returns whether there were any.
+async fn remove_other_networks(clients: &mut Vec<Client<'_>>, roster: &Roster) -> bool {
+    let verdicts = join_all(clients.iter().map(|client| client.has_other_chain(roster))).await;
+    let mut remaining = verdicts.iter();
+    for client in clients.extract_if(.., |_| remaining.next() == Some(&true)) {
+        note(&format!(
+            "The wallet {} is left as it is: its octez-node is on another network. Give that baker another key.",
+            client.wallet.0.display()
+        ));
+    }
+    verdicts.contains(&true)
+}
+
+/// Adds the bakers' wallets to the record, and forgets those that no longer exist.
+fn remember(connection: &mut Connection, targets: &[Target<'_>]) {
+    let wallets = &mut connection.record.wallets;
+    wallets.retain(|dir, _| dir.exists());
+    for Target { client, .. } in targets.iter().filter(|target| target.bakes) {
+        let unit = client.bakers.first().and_then(|baker| baker.service.clone()).map(|service| service.unit);
+        wallets.insert(real_path(&client.wallet.0), unit);
+    }
+}
+
+/// Points out a load balancer that the operator has set up manually at the usual address.
+async fn earlier_balancer(survey: &Survey, connection: &Connection) -> Option<Problem> {
+    if survey.connections.iter().chain([connection]).any(|ours| ours.frontend().accepts(USUAL)) {
+        return None;
+    }
+    get(&format!("http://{USUAL}/keys/{NO_KEY}"), None).await.ok().filter(|got| got.body.contains(UNKNOWN_KEY_MARK))?;
+
+    let hint = found(Cost::Nothing, format!("Quorate also answers at http://{USUAL}, which was left as it is"));
+    Some(hint.next("If that is your earlier load balancer, take Quorate out of it once no wallet uses it."))
 }
 
 fn list(lines: &[Line]) -> String {
@@ -261,20 +316,4 @@ fn execute(lines: &[Line], later: &[Line]) -> Result<(), ExitError> {
             ))
         })
     })
-}
-
-fn show(programs: &[Program]) {
-    if programs.is_empty() {
-        note("No baker and no signer of octez runs here, or has a unit. One in a container is not seen.");
-    }
-    for program in programs.iter().filter(|it| it.is_baker).chain(programs.iter().filter(|it| !it.is_baker)) {
-        let user = account(program.user).map_or_else(|| program.user.to_string(), |it| it.name);
-        let dir = program.wallet.as_ref().map(|dir| format!(", with {}", dir.display())).unwrap_or_default();
-        let what =
-            format!("The {} {} of {user}{dir},", if program.is_baker { "baker" } else { "signer" }, program.name());
-        output::line(&match program.pid.is_some() || program.is_enabled && !program.is_baker {
-            true => format!("{what} stops with:\n    {}", program.stop().text()),
-            false => format!("{what} is off."),
-        });
-    }
 }

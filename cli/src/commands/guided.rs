@@ -1,4 +1,4 @@
-//! The commands that ask questions: `setup`, `recover`, `invite`, `join`, `erase`, `key add` and `key send`.
+//! The commands that ask questions: `setup`, `recover`, `invite`, `join`, `erase`, `key add`, `key rotate` and `key send`.
 //!
 //! They are safe to interrupt and run again, because each run inspects the machine and continues with what is missing.
 
@@ -19,6 +19,7 @@ mod recover;
 pub(super) mod recover_command;
 mod recovery_files;
 mod requests;
+pub(super) mod rotate;
 mod secrets;
 mod settings;
 pub(super) mod setup;

@@ -33,7 +33,7 @@ use tezos::PublicKeyHash;
 
 use super::ExitError;
 use super::args::Json;
-use super::guided::keys;
+use super::guided::{keys, rotate};
 use crate::local::machine::Machine;
 use crate::local::{output, with_node};
 
@@ -41,6 +41,8 @@ use crate::local::{output, with_node};
 pub(super) enum Command {
     /// Ask for the keys of a baker, store them on all nodes, and enroll them
     Add(keys::Add),
+    /// Enroll a baker's next consensus and companion keys, and print the commands that register them
+    Rotate(rotate::Rotate),
     /// Give the other nodes the secret keys that they lack
     Send {
         /// Skip the confirmation prompt
@@ -106,6 +108,7 @@ impl Command {
         harden()?;
         match self {
             Self::Add(args) => Machine::with(file, async |machine| args.run(machine).await),
+            Self::Rotate(args) => Machine::with(file, async |machine| args.run(machine).await),
             Self::Send { yes } => Machine::with(file, async |machine| keys::send_and_report(machine, yes).await),
             Self::Generate(args) => args.run(file),
             Self::Split(args) => args.run(),

@@ -1,13 +1,17 @@
-//! What the commands share: the node of this machine, its user, the baker here and its load balancer, and the terminal.
+//! What the commands share: the node of this machine, its user, the bakers and signers here, and the terminal.
 
 mod admin_client;
-pub(crate) mod balancer;
+pub(crate) mod http;
+pub(crate) mod line;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod octez;
 pub(crate) mod old_signer;
 pub(crate) mod output;
+pub(crate) mod process;
 pub(crate) mod prompt;
+pub(crate) mod stopping;
+pub(crate) mod systemd;
 pub(crate) mod terminal;
 pub(crate) mod user;
 pub(crate) mod wallets;

@@ -1,89 +1,58 @@
 //! Finds the bakers and signers of this machine, by their processes and their units. Their command lines tell them apart, because
 //! octez's packages, octez-manager and TezBake each have other names for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use nix::unistd::{Uid, User};
 use node::config::SignerAddress;
-use node::exit::ExitError;
 use node::keys::device::listeners::Listener;
-use tezos::printed::shell;
 
-use super::machine::run;
+use super::line::{Line, account};
+use super::process::Process;
+use super::systemd::Unit;
 
 type Variables = BTreeMap<String, String>;
 
-/// How many seconds a question to systemd may take.
-const LOOK: &str = "10";
-
 /// The units that are worth a look. Their command lines decide.
-const LIKELY: [&str; 5] = ["*bake*", "*signer*", "*signatory*", "*octez*", "*tezos*"];
+const LIKELY: [&str; 6] = ["*bake*", "*signer*", "*signatory*", "*tezsign*", "*octez*", "*tezos*"];
 
-/// A command that is shown before it runs.
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Line(Vec<String>);
-
-impl Line {
-    /// Creates a command that runs as a user. So root runs no program of another user, and writes no file of one.
-    pub(crate) fn of<'a>(user: Uid, words: impl IntoIterator<Item = &'a str>) -> Self {
-        let name = account(user).map_or_else(|| user.to_string(), |it| it.name);
-        let runuser =
-            ["runuser", "-u", &name, "--"].into_iter().filter(|_| user != Uid::effective()).map(str::to_owned);
-        Self(runuser.chain(words.into_iter().map(str::to_owned)).collect())
-    }
-
-    pub(crate) fn run(&self) -> Result<String, ExitError> {
-        self.run_for("600")
-    }
-
-    /// Runs it without this terminal, which a program of another user could read and type into.
-    pub(crate) fn run_for(&self, seconds: &str) -> Result<String, ExitError> {
-        run(Command::new("setsid")
-            .args(["--wait", "timeout", "--verbose", "-s", "KILL", seconds])
-            .args(&self.0)
-            .current_dir("/"))
-    }
-
-    pub(crate) fn text(&self) -> String {
-        Vec::from_iter(self.0.iter().map(shell)).join(" ")
-    }
-}
-
-/// A unit of systemd.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Unit {
-    pub(crate) name: String,
-    /// The user whose own systemd has it.
-    user: Option<Uid>,
-}
-
-impl Unit {
-    pub(crate) const fn is_of_system(&self) -> bool {
-        self.user.is_none()
-    }
-
-    pub(crate) fn systemctl(&self, verb: &str) -> Line {
-        systemctl(self.user, verb.split(' ').chain([&*self.name]))
-    }
-}
+const CONTAINER_TOOLS: [&str; 2] = ["docker", "podman"];
 
 /// A baker or a signer that runs, or has a unit.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
     pub(crate) is_baker: bool,
     pub(crate) user: Uid,
-    /// Its base directory. Signatory has none.
+    /// Its base directory, as the host sees it. Signatory and TezSign have none.
     pub(crate) wallet: Option<PathBuf>,
-    pub(crate) unit: Option<Unit>,
+    pub(crate) service: Option<Service>,
+    pub(crate) container: Option<Container>,
     /// Its process, if it runs.
     pub(crate) pid: Option<u32>,
     /// Whether it starts with the machine.
     pub(crate) is_enabled: bool,
+    /// For a signer, the bakers' units that start it as a dependency.
+    pub(crate) started_by: BTreeSet<Unit>,
+    /// Its command line. This is empty for a stopped baker that we only know from a connection record.
     pub(crate) words: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Service {
+    /// The unit that contains the program.
+    pub(crate) unit: Unit,
+    /// The unit that the operator starts and stops. In Octez's packages, this is a wrapper around `unit`.
+    pub(crate) handle: Unit,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Container {
+    /// The program's base directory, as the container sees it.
+    pub(crate) wallet: Option<PathBuf>,
+    pub(crate) has_own_network: bool,
 }
 
 impl Program {
@@ -91,108 +60,161 @@ impl Program {
         Self::find(false)
     }
 
-    /// With `containers`, this includes the signers in other networks. Their keys are not known.
-    pub(crate) fn find(containers: bool) -> Vec<Self> {
-        let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let mut all = Vec::from_iter(
-            processes.filter_map(|it| Self::running(it.file_name().to_str()?.parse().ok()?, containers)),
-        );
-        let users = fs::read_dir("/run/user").into_iter().flatten().flatten();
-        let users = users.filter_map(|dir| dir.file_name().to_str()?.parse().ok().map(Uid::from_raw));
-        for stopped in [None].into_iter().chain(users.map(Some)).filter(|_| has_systemd()).flat_map(Self::of_units) {
-            if all.iter().all(|it| it.unit != stopped.unit) {
-                all.push(stopped);
+    /// With `opaque_containers`, this includes the [opaque](Self::is_opaque) programs.
+    pub(crate) fn find(opaque_containers: bool) -> Vec<Self> {
+        let mut all = Vec::from_iter(Process::all().filter_map(Self::running));
+        all.retain(|program| opaque_containers || !program.is_opaque());
+
+        for unit in Unit::matching(&LIKELY) {
+            if !all.iter().any(|program| program.belongs_to(&unit))
+                && let Some(stopped) = Self::of_unit(&unit)
+            {
+                all.push(stopped.in_unit(unit));
+            }
+        }
+
+        // We read the dependencies from the baker's side, because systemd forgets them while a unit is disabled and stopped.
+        let bakers = all.iter().filter(|program| program.is_baker).filter_map(|baker| baker.service.clone());
+        for baker in BTreeSet::from_iter(bakers.flat_map(|service| [service.unit, service.handle])) {
+            for dependency in baker.related("Requires,BindsTo,Wants,Upholds") {
+                for signer in all.iter_mut().filter(|program| !program.is_baker && program.belongs_to(&dependency)) {
+                    signer.started_by.insert(baker.clone());
+                }
             }
         }
         all
     }
 
-    fn running(pid: u32, containers: bool) -> Option<Self> {
-        let file = |name: &str| PathBuf::from(format!("/proc/{pid}/{name}"));
-        let read = |name| Some(String::from_utf8_lossy(&fs::read(file(name)).ok()?).into_owned());
-        let words = Vec::from_iter(read("cmdline")?.split_terminator('\0').map(str::to_owned));
-        // `sudo` repeats the command line of its child, which is a separate process.
-        let (is_baker, _) =
-            kind(&words).filter(|_| !["sudo", "runuser", "docker", "podman"].contains(&file_name(words.first())))?;
-        let is_here = fs::read_link(file("ns/net")).ok() == fs::read_link("/proc/self/ns/net").ok();
-        if !is_here && (is_baker || !containers) {
+    /// Describes a stopped baker whose unit doesn't reveal its command line, but which was seen running earlier.
+    pub(crate) fn remembered(wallet: &Path, unit: &Unit) -> Option<Self> {
+        let baker = Self::new(true, owner(wallet)?, Vec::new());
+        unit.exists().then(|| Self { wallet: Some(wallet.to_owned()), ..baker }.in_unit(unit.clone()))
+    }
+
+    const fn new(is_baker: bool, user: Uid, words: Vec<String>) -> Self {
+        let started_by = BTreeSet::new();
+        Self {
+            is_baker,
+            user,
+            wallet: None,
+            service: None,
+            container: None,
+            pid: None,
+            is_enabled: false,
+            started_by,
+            words,
+        }
+    }
+
+    fn running(process: Process) -> Option<Self> {
+        let program = Self::of_process(process)?;
+        let group = process.service_group().unwrap_or_default();
+        let Some(unit) = Unit::of_control_group(&group) else { return Some(program) };
+
+        // A container can have its own systemd, with the same unit names as ours.
+        if program.container.is_some() && unit.property("ControlGroup") != group {
+            return Some(program);
+        }
+        // A process from a terminal or a cron job can be in the unit of sshd or cron, which must keep running.
+        if !is_likely(&unit.name) && Self::of_unit(&unit).is_none() {
+            return Some(program);
+        }
+        Some(program.in_unit(unit))
+    }
+
+    fn of_process(process: Process) -> Option<Self> {
+        let words = process.words();
+        // These repeat the command line of their child, which is a separate process.
+        let name = file_name(words.first());
+        if ["sudo", "runuser", "timeout"].contains(&name) || CONTAINER_TOOLS.contains(&name) {
             return None;
         }
-        // The real user, because everybody can start `su`.
-        let status = read("status")?;
-        let user =
-            status.lines().find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().next()?.parse().ok())?;
-        let mut program = Self::of(words, &variables(read("environ")?.split('\0')), Uid::from_raw(user))?;
-        let wallet = program.wallet.map(|dir| fs::read_link(file("cwd")).unwrap_or_default().join(dir));
-        // A container has other files.
-        (program.wallet, program.pid) = (wallet.filter(|dir| is_here && (is_baker || dir.exists())), Some(pid));
-        let groups = read("cgroup").unwrap_or_default();
-        let path = groups.lines().find(|line| line.ends_with(".service")).unwrap_or_default();
-        let user = path.split_once("/user@").and_then(|(_, rest)| rest.split('.').next()?.parse().ok());
-        let unit = path.rsplit('/').next().map(|name| Unit { name: name.to_owned(), user: user.map(Uid::from_raw) });
-        // A process from a terminal or a cron job can be in the unit of sshd or cron, which must keep running.
-        let unit =
-            unit.filter(|unit| !unit.name.is_empty() && Self::of_unit(unit.clone()).is_some() || is_likely(&unit.name));
-        Some(match unit {
-            Some(unit) => program.in_unit(unit),
-            None => program,
-        })
+        let kind = kind(&words, words.iter().take(2))?;
+
+        let mut program = Self::of(kind, words, &variables(process.read("environ")?.split('\0')), process.user()?);
+        program.pid = Some(process.0);
+        let wallet = program.wallet.take().map(|dir| process.working_dir().join(dir));
+        if process.is_in_container() {
+            program.wallet = wallet.as_ref().and_then(|dir| process.host_path(dir));
+            program.container = Some(Container { wallet, has_own_network: process.has_own_network() });
+        } else {
+            program.wallet = wallet.filter(|dir| program.is_baker || dir.exists());
+        }
+        Some(program)
     }
 
-    fn of_units(user: Option<Uid>) -> Vec<Self> {
-        let lists = ["list-units --all", "list-unit-files"].map(|verb| {
-            systemctl(user, verb.split(' ').chain(["--type=service", "--plain", "--no-legend"]).chain(LIKELY))
-                .run_for(LOOK)
-                .unwrap_or_default()
-        });
-        let names = lists.iter().flat_map(|list| list.lines()).filter_map(|line| line.split(' ').next());
-        let names =
-            std::collections::BTreeSet::from_iter(names.filter(|name| !name.is_empty() && !name.contains("@.")));
-        names.into_iter().filter_map(|name| Self::of_unit(Unit { name: name.to_owned(), user })).collect()
-    }
-
-    fn of_unit(unit: Unit) -> Option<Self> {
-        let shown = unit.systemctl("show -p ExecStart,User,Environment,EnvironmentFiles").run_for(LOOK).ok()?;
-        let values = |name| shown.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('='));
-        let user = match (unit.user, values("User").find(|name| !name.is_empty())) {
+    fn of_unit(unit: &Unit) -> Option<Self> {
+        let shown = unit.show("ExecStart,User,Environment,EnvironmentFiles");
+        let user = match (unit.user(), shown.values("User").find(|name| !name.is_empty())) {
             (Some(user), _) => user,
             (None, None) => Uid::from_raw(0),
             (None, Some(name)) => {
                 name.parse().map(Uid::from_raw).ok().or_else(|| Some(User::from_name(name).ok()??.uid))?
             }
         };
-        let files = values("EnvironmentFiles").filter_map(|line| Some(line.rsplit_once(" (")?.0));
+
         // The files of another user's unit are read with the rights of that user.
-        let read = |file| Line::of(unit.user.unwrap_or_else(Uid::effective), ["cat", "--", file]).run_for(LOOK);
-        let files = Vec::from_iter(files.flat_map(read));
+        let read = |file| Line::of(unit.user().unwrap_or_else(Uid::effective), ["cat", "--", file]).query();
+        let files = shown.values("EnvironmentFiles").filter_map(|line| Some(line.rsplit_once(" (")?.0));
+        let files = Vec::from_iter(files.map(read));
         let home = format!("HOME={}", account(user)?.dir.display());
-        let set = values("Environment").flat_map(|line| line.split(' ')).chain(files.iter().flat_map(|it| it.lines()));
-        let variables = variables([&*home].into_iter().chain(set));
-        let line = values("ExecStart").next()?.split_once("argv[]=")?.1.split(" ; ignore_errors=").next()?;
-        Some(Self::of(words(line, &variables), &variables, user)?.in_unit(unit))
-    }
+        let settings = shown.values("Environment").flat_map(|line| line.split(' '));
+        let variables =
+            variables([&*home].into_iter().chain(settings).chain(files.iter().flat_map(|file| file.lines())));
 
-    /// Notes the unit that a person starts. In octez's packages, that one may start the unit of the baker.
-    fn in_unit(self, unit: Unit) -> Self {
-        let ask = |unit: &Unit, verb| unit.systemctl(verb).run_for(LOOK).unwrap_or_default();
-        let parent = Unit { name: ask(&unit, "show --value -p PartOf"), ..unit };
-        let is_enabled = |unit: &Unit| ask(unit, "is-enabled") == "enabled";
-        let is_used =
-            parent.name == "octez-baker.service" && (is_enabled(&parent) || ask(&parent, "is-active") == "active");
-        let unit = if is_used { parent } else { unit };
-        Self { is_enabled: is_enabled(&unit), unit: Some(unit), ..self }
-    }
-
-    fn of(words: Vec<String>, variables: &Variables, user: Uid) -> Option<Self> {
-        let (is_baker, default) = kind(&words)?;
-        let mut program = Self { is_baker, user, wallet: None, unit: None, pid: None, is_enabled: false, words };
-        let given = program
-            .option(["--base-dir", "-d"])
-            .or_else(|| variables.get("TEZOS_CLIENT_DIR").filter(|_| is_baker).cloned());
-        let usual = default.and_then(|name| Some(Path::new(variables.get("HOME")?).join(name)));
-        program.wallet =
-            given.filter(|_| default.is_some()).map(|dir| Path::new(&dir).components().collect()).or(usual);
+        let line = shown.values("ExecStart").next()?.split_once("argv[]=")?.1.split(" ; ignore_errors=").next()?;
+        let words = words(line, &variables);
+        let mut program = Self::of(kind(&words, words.iter())?, words, &variables, user);
+        if program.words.iter().any(|word| CONTAINER_TOOLS.contains(&file_name(Some(word)))) {
+            // Its paths mean nothing on the host. While the container runs, we find its process instead.
+            program.wallet = None;
+            return Some(program).filter(|program| !program.is_baker);
+        }
         Some(program)
+    }
+
+    fn in_unit(self, unit: Unit) -> Self {
+        let wrapper = unit.related("PartOf").into_iter().find(|wrapper| wrapper.name == "octez-baker.service");
+        let is_standalone = self.pid.is_some() || unit.is_enabled();
+        let wrapper =
+            wrapper.filter(|wrapper| self.is_baker && (!is_standalone || wrapper.is_enabled() || wrapper.is_active()));
+
+        let is_enabled = wrapper.iter().chain([&unit]).any(Unit::starts_at_boot);
+        let handle = wrapper.unwrap_or_else(|| unit.clone());
+        Self { is_enabled, service: Some(Service { unit, handle }), ..self }
+    }
+
+    fn of(kind: Kind, words: Vec<String>, variables: &Variables, user: Uid) -> Self {
+        let mut program = Self::new(kind == Kind::Baker, user, words);
+        let (from_variable, default) = match kind {
+            Kind::Baker => (variables.get("TEZOS_CLIENT_DIR").cloned(), ".tezos-client"),
+            Kind::OctezSigner => (None, ".tezos-signer"),
+            Kind::OtherSigner => return program,
+        };
+
+        program.wallet = match program.option(["--base-dir", "-d"]).or(from_variable) {
+            Some(dir) => Some(Path::new(&dir).components().collect()),
+            None => variables.get("HOME").map(|home| Path::new(home).join(default)),
+        };
+        program
+    }
+
+    pub(crate) fn belongs_to(&self, unit: &Unit) -> bool {
+        self.service.as_ref().is_some_and(|service| service.unit == *unit || service.handle == *unit)
+    }
+
+    pub(crate) fn has_own_network(&self) -> bool {
+        self.container.as_ref().is_some_and(|container| container.has_own_network)
+    }
+
+    /// Returns whether its container hides both its wallet and its ports.
+    pub(crate) fn is_opaque(&self) -> bool {
+        self.wallet.is_none() && self.has_own_network()
+    }
+
+    /// Returns whether a process is another instance of this program, such as the baker for the next protocol.
+    pub(super) fn is_same_as(&self, process: Process) -> bool {
+        Self::of_process(process).is_some_and(|other| other.is_baker == self.is_baker && other.wallet == self.wallet)
     }
 
     /// Returns the value of an option, by its long and its short name.
@@ -217,6 +239,14 @@ impl Program {
 
     /// Returns where a signer listens, as `--old-signer` takes it.
     pub(crate) fn address(&self) -> Option<String> {
+        if self.has_own_network() {
+            return None;
+        }
+        if let Some(address) = self.option(["--listen", "-listen"]) {
+            let host = if address.starts_with(':') { "localhost" } else { "" };
+            return Some(format!("http://{host}{address}"));
+        }
+
         let protocol = self.words.iter().skip_while(|word| *word != "launch").nth(1)?;
         if protocol == "local" {
             let path = self
@@ -248,22 +278,28 @@ impl Program {
         !self.is_baker && signers.iter().any(is_at)
     }
 
-    /// Returns the command that stops it: a signer permanently, a baker until it is started.
-    pub(crate) fn stop(&self) -> Line {
-        match &self.unit {
-            Some(unit) => unit.systemctl(if self.is_baker { "stop" } else { "disable --now" }),
-            None => Line::of(Uid::effective(), ["kill", &self.pid.map(|pid| pid.to_string()).unwrap_or_default()]),
-        }
+    /// Returns the command that starts or restarts it. `start` would do nothing while a wrapper unit counts as active.
+    pub(crate) fn restart(&self) -> Option<Line> {
+        Some(self.service.as_ref()?.handle.systemctl("restart"))
     }
 
     /// Returns its unit, or its process.
     pub(crate) fn name(&self) -> String {
-        self.unit.as_ref().map_or_else(|| format!("process {}", self.pid.unwrap_or_default()), |it| it.name.clone())
+        match &self.service {
+            Some(service) => service.handle.name.clone(),
+            None => format!("process {}", self.pid.unwrap_or_default()),
+        }
     }
 }
 
-pub(crate) fn has_systemd() -> bool {
-    Path::new("/run/systemd/system").exists()
+/// Returns the stopped units that might start a baker in a way that we can't read, such as through a script.
+pub(crate) fn unidentified_units(programs: &[Program]) -> Vec<String> {
+    let is_other_daemon = |name: &str| ["node", "accuser", "sign"].iter().any(|daemon| name.contains(daemon));
+
+    let mut units = Unit::matching(&LIKELY);
+    units.retain(|unit| unit.name.contains("baker") || !is_other_daemon(&unit.name));
+    units.retain(|unit| !programs.iter().any(|program| program.belongs_to(unit)) && unit.exists() && !unit.is_active());
+    units.into_iter().map(|unit| unit.name).collect()
 }
 
 /// Returns whether only root and this user can change where a path leads. Its end may be missing.
@@ -277,38 +313,36 @@ pub(crate) fn owner(path: &Path) -> Option<Uid> {
     fs::metadata(path).ok().map(|it| Uid::from_raw(it.uid()))
 }
 
-pub(crate) fn account(user: Uid) -> Option<User> {
-    User::from_uid(user).ok()?
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Kind {
+    Baker,
+    OctezSigner,
+    /// Signatory or TezSign.
+    OtherSigner,
 }
 
-fn systemctl<'a>(user: Option<Uid>, words: impl Iterator<Item = &'a str>) -> Line {
-    let words = Vec::from_iter(words);
-    match user {
-        None => Line::of(Uid::effective(), [&["systemctl"], &*words].concat()),
-        Some(user) => {
-            let dir = format!("XDG_RUNTIME_DIR=/run/user/{user}");
-            Line::of(user, [&["env", &dir, "systemctl", "--user"], &*words].concat())
-        }
-    }
-}
-
-/// Returns whether a command line is that of a baker or of a signer, and the name of its usual base directory.
-fn kind(words: &[String]) -> Option<(bool, Option<&'static str>)> {
-    let has = |command: &[&str]| words.windows(command.len()).any(|it| it == command);
+/// Recognizes a command line. `executables` are the words that could name the program, which can follow an interpreter.
+fn kind<'a>(words: &[String], mut executables: impl Iterator<Item = &'a String>) -> Option<Kind> {
+    let has = |command: &[&str]| words.windows(command.len()).any(|window| window == command);
     if has(&["run", "with", "local", "node"]) || has(&["run", "remotely"]) {
-        Some((true, Some(".tezos-client")))
-    } else if ["http", "https", "socket", "local"].iter().any(|protocol| has(&["launch", protocol, "signer"])) {
-        Some((false, Some(".tezos-signer")))
-    } else {
-        (file_name(words.first()) == "signatory" && has(&["serve"])).then_some((false, None))
+        return Some(Kind::Baker);
     }
+    if ["http", "https", "socket", "local"].iter().any(|protocol| has(&["launch", protocol, "signer"])) {
+        return Some(Kind::OctezSigner);
+    }
+
+    let is_signer = |word| match file_name(Some(word)) {
+        "signatory" => has(&["serve"]),
+        name => name.starts_with("tezsign") && has(&["run"]),
+    };
+    executables.any(is_signer).then_some(Kind::OtherSigner)
 }
 
 fn is_likely(unit: &str) -> bool {
     LIKELY.iter().any(|pattern| unit.contains(pattern.trim_matches('*')))
 }
 
-fn file_name(word: Option<&String>) -> &str {
+pub(super) fn file_name(word: Option<&String>) -> &str {
     word.and_then(|word| word.rsplit('/').next()).unwrap_or_default()
 }
 

@@ -1,84 +1,50 @@
 //! Looks for other signers that serve a key, because two signers with the same key can double sign.
+//!
+//! **Invariant:** every command finds signers through [`search`], and only weighs the sightings differently.
+
+mod probe;
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
-use std::str::FromStr;
-use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Limited};
 use node::admin::KeyReports;
 use node::config::{Config, KeystoreConfig, SignerAddress};
 use node::keys::device::listeners::{Listener, open_to_others};
-use node::keys::device::{WireError, ask_public_key};
 use node::keys::secret_files;
-use node::{http_client, input};
-use reqwest::redirect::Policy;
-use reqwest::{StatusCode, Url};
 use tezos::PublicKeyHash;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream, lookup_host};
-use tokio::time::timeout;
 
-use crate::local::octez::Program;
+use self::probe::Probe;
+pub(crate) use self::probe::{NO_KEY, OldSigner};
+use super::machine::Machine;
+use super::octez::Program;
+use super::stopping::stop_command;
+use super::wallets::{Signs, Wallet};
 
-/// The address of a signer.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum OldSigner {
-    /// A port. People mix up HTTP and octez-signer's socket protocol, so it is asked in both.
-    Port(Url),
-    /// `unix:PATH`, the socket protocol on this machine.
-    Unix(PathBuf),
+/// A signer that has, or might have, one of the keys.
+pub(crate) enum Sighting<'a> {
+    /// It responds with the key at this address.
+    Serves(OldSigner, PublicKeyHash, Option<&'a Program>),
+    /// It has the key in its wallet, and is running or will start again.
+    Stores(&'a Program, PublicKeyHash),
+    /// It is running or will start again, and its keys can't be read.
+    Opaque(&'a Program),
+    /// Something listens at a signer's address, but denies having the keys.
+    Listens(OldSigner),
+    /// An address gave no clear answer, for this reason.
+    Unclear(OldSigner, String),
 }
 
-/// Longer than a signer takes that waits for its device.
-const PATIENCE: Duration = Duration::from_secs(5);
-
-/// More than a public key or an error has.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
-
-/// The hash of zeros, whose key no signer has.
-pub(crate) const NO_KEY: &str = "tz1Ke2h7sDdakHJQh8WX4Z372du1KChsksyU";
-
-impl FromStr for OldSigner {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        // The address in the baker's wallet ends with the key.
-        let text = text.trim_end_matches('/');
-        let base = match text.rsplit_once(['/', '=']) {
-            Some((base, key)) if key.parse::<PublicKeyHash>().is_ok() => base,
-            Some(_) | None => text,
-        };
-        let base = base.trim_end_matches("?pkh").trim_end_matches("/keys");
-        if let Some(path) = base.strip_prefix("unix:") {
-            return input::path(path).map(Self::Unix);
-        }
-        let url = match base.split_once("://").unwrap_or(("tcp", base)) {
-            ("http" | "https", _) => base.parse().ok(),
-            ("tcp", address) if address.contains(':') => format!("http://{address}").parse().ok(),
-            _ => None,
-        };
-        url.map(Self::Port).ok_or_else(|| "expected http://HOST:PORT, tcp://HOST:PORT or unix:PATH".to_owned())
-    }
-}
-
-impl fmt::Display for OldSigner {
-    /// Writes `HOST:PORT`. The rest of a URL may have a password.
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl<'a> Sighting<'a> {
+    pub(crate) const fn program(&self) -> Option<&'a Program> {
         match self {
-            Self::Port(url) => {
-                let port = url.port_or_known_default().unwrap_or_default();
-                write!(out, "{}:{port}", url.host_str().unwrap_or_default())
-            }
-            Self::Unix(path) => write!(out, "unix:{}", path.display()),
+            Self::Serves(_, _, program) => *program,
+            Self::Stores(program, _) | Self::Opaque(program) => Some(*program),
+            Self::Listens(_) | Self::Unclear(..) => None,
         }
     }
 }
 
-/// The result of a search for old signers. Each finding says what is wrong and how to fix it.
+/// The sightings as they matter to a node. Each finding says what is wrong and how to fix it.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// Signers that serve one of the keys to others, and named signers for which that can't be ruled out.
@@ -90,7 +56,7 @@ pub(crate) struct Scan {
 /// What belongs to the local node, and must not be mistaken for an old signer.
 pub(crate) struct LocalNode {
     /// Where it serves the signer API.
-    listener: SocketAddr,
+    listener: Option<SocketAddr>,
     /// The hardware signers that it uses.
     signers: Vec<SignerAddress>,
     /// The keys that its cluster serves, possibly through a load balancer on this machine.
@@ -98,10 +64,15 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
+    /// Describes a baker host whose cluster has these keys. It may or may not run a node.
+    pub(crate) fn on_baker_host(machine: &Machine, keys: &[PublicKeyHash]) -> Self {
+        Self { listener: None, signers: machine.signers(), keys: keys.to_vec() }
+    }
+
     pub(crate) fn running(config: &Config, reports: &KeyReports) -> Self {
         let enrolled = reports.keys.iter().filter(|key| key.enrolled.is_some());
         Self {
-            listener: config.signer.listen,
+            listener: Some(config.signer.listen),
             signers: reports.signers.clone(),
             keys: enrolled.map(|key| key.public_key_hash).collect(),
         }
@@ -120,100 +91,152 @@ impl LocalNode {
             keys.extend(config.baker);
         }
         Self {
-            listener: config.signer.listen,
+            listener: Some(config.signer.listen),
             signers: config.devices().map(|device| device.address.clone()).collect(),
             keys: keys.into_iter().collect(),
         }
     }
 }
 
-/// What was found at one address.
-enum Probe {
-    /// Nothing, or this cluster.
-    Harmless,
-    HasKey(PublicKeyHash),
-    LacksKeys,
-}
-
-/// Requests the public keys from the `named` signers, the signer processes on this machine, and the usual signer ports.
-/// The signers that the local node itself uses are allowed, as long as nobody else can reach them.
-pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &LocalNode) -> Scan {
-    let mut scan = Scan::default();
+/// Searches the `named` addresses, the signers among `programs`, and the usual signer ports. The signers that the local
+/// node itself uses are left out.
+pub(crate) async fn search<'a>(
+    programs: &'a [Program],
+    named: &[OldSigner],
+    keys: &[PublicKeyHash],
+    node: &LocalNode,
+) -> Vec<Sighting<'a>> {
+    let mut sightings = Vec::new();
     if keys.is_empty() {
-        return scan;
+        return sightings;
     }
-    let exposed = node.signers.iter().filter_map(open_to_others);
-    scan.dangers.extend(exposed.map(|(problem, fix)| format!("{problem}. {fix}")));
 
-    let mut processes = Program::all();
-    processes.retain(|program| !program.is_baker && program.pid.is_some() && !program.is_one_of(&node.signers));
-    for process in processes.iter().filter(|process| address_of(process).is_none()) {
-        match served_by(process, keys).await {
-            Some((signer, key)) => scan.dangers.push(still_serving(&signer, key, Some(process))),
-            // It may only be hiding the key behind TLS or authentication.
-            None => scan.doubts.push(format!(
-                "the signer {} is running, but did not report the key; if that is your old signer, stop it",
-                process.name()
-            )),
-        }
-    }
+    let signers = Vec::from_iter(active_signers(programs, &node.signers));
+    let owned = signers.iter().flat_map(|signer| addresses_of(signer).into_iter().map(|address| (address, *signer)));
+    let owned = Vec::from_iter(owned);
 
     let mut candidates = named.to_vec();
-    for signer in processes.iter().filter_map(address_of).chain(usual_addresses(node.listener)) {
-        if !candidates.contains(&signer) {
-            candidates.push(signer);
+    for address in owned.iter().map(|(address, _)| address.clone()).chain(usual_addresses(node.listener)) {
+        if !candidates.contains(&address) {
+            candidates.push(address);
         }
     }
 
-    for signer in &candidates {
-        match signer.probe(keys, node).await {
+    let is_sighted = |sightings: &[Sighting<'_>], signer: &Program| {
+        sightings.iter().filter_map(Sighting::program).any(|sighted| std::ptr::eq(sighted, signer))
+    };
+    for address in candidates {
+        let owner = owned.iter().find(|(known, _)| known.is_like(&address)).map(|(_, signer)| *signer);
+        let is_named = named.contains(&address);
+        if !is_named && owner.is_some_and(|signer| is_sighted(&sightings, signer)) {
+            continue;
+        }
+        match address.probe(keys, &node.keys).await {
+            Ok(Probe::HasKey(key)) => sightings.push(Sighting::Serves(address, key, owner)),
             Ok(Probe::Harmless) => {}
-            Ok(Probe::HasKey(key)) => {
-                let is_listening =
-                    |process: &&Program| address_of(process).is_some_and(|address| address.is_like(signer));
-                scan.dangers.push(still_serving(signer, key, processes.iter().find(is_listening)));
-            }
-            Ok(Probe::LacksKeys) => scan.doubts.push(format!(
-                "something listens at {signer}, without the key. If that is a signer whose device is unplugged, stop it"
-            )),
-            Err(reason) if named.contains(signer) => scan.dangers.push(format!(
-                "cannot tell whether the old signer is off: {signer} {reason}. Correct the address, or stop that \
-                 signer. If you are sure that it is off, leave out `--old-signer`"
-            )),
-            Err(reason) => scan.doubts.push(format!("{signer} {reason}; if that is your old signer, stop it")),
+            // Such a signer is reported once below, instead of once for each of its ports.
+            _ if !is_named && owner.is_some_and(|signer| signer.wallet.is_none()) => {}
+            Ok(Probe::LacksKeys) => sightings.push(Sighting::Listens(address)),
+            Err(reason) => sightings.push(Sighting::Unclear(address, reason)),
         }
     }
+
+    for signer in signers {
+        if is_sighted(&sightings, signer) {
+            continue;
+        }
+        sightings.extend(match stored_keys(signer) {
+            Some(stored) => stored.into_iter().find(|key| keys.contains(key)).map(|key| Sighting::Stores(signer, key)),
+            None => Some(Sighting::Opaque(signer)),
+        });
+    }
+    sightings
+}
+
+/// Returns the signers that are running or will start again, apart from the local node's `own`.
+pub(crate) fn active_signers<'a>(programs: &'a [Program], own: &[SignerAddress]) -> impl Iterator<Item = &'a Program> {
+    programs.iter().filter(move |program| {
+        let is_active = program.pid.is_some() || program.is_enabled || !program.started_by.is_empty();
+        !program.is_baker && is_active && !program.is_one_of(own)
+    })
+}
+
+/// Returns the keys that a program's wallet can sign with, if it has a readable wallet.
+pub(crate) fn stored_keys(program: &Program) -> Option<Vec<PublicKeyHash>> {
+    let aliases = Wallet(program.wallet.clone()?).aliases()?;
+    Some(aliases.iter().filter(|alias| alias.signs != Signs::Never).map(|alias| alias.key).collect())
+}
+
+/// Runs the search for a node. Its own signers are allowed, as long as nobody else can reach them.
+pub(crate) async fn scan(named: &[OldSigner], keys: &[PublicKeyHash], node: &LocalNode) -> Scan {
+    if keys.is_empty() {
+        return Scan::default();
+    }
+
+    let mut scan = Scan::of(&search(&Program::all(), named, keys, node).await, named);
+    let exposed = node.signers.iter().filter_map(open_to_others);
+    scan.dangers.splice(..0, exposed.map(|(problem, fix)| format!("{problem}. {fix}")));
     scan
 }
 
-/// Finds one of the keys on any port that a signer's process listens on. Signatory, for example, takes its address from
-/// a configuration file, so its command line doesn't tell us where to look.
-pub(crate) async fn served_by(process: &Program, keys: &[PublicKeyHash]) -> Option<(OldSigner, PublicKeyHash)> {
-    let addresses = Listener::of(process.pid?).map(|listener| listener.address.to_string());
-    for signer in addresses.filter_map(|address| address.parse::<OldSigner>().ok()) {
-        for key in keys {
-            if timeout(PATIENCE, signer.has(*key)).await == Ok(Some(true)) {
-                return Some((signer, *key));
+impl Scan {
+    pub(crate) fn of(sightings: &[Sighting<'_>], named: &[OldSigner]) -> Self {
+        let mut dangers = Vec::new();
+        let mut doubts = Vec::new();
+        for sighting in sightings {
+            match sighting {
+                Sighting::Serves(address, key, signer) => dangers.push(still_serving(address, *key, *signer)),
+                Sighting::Unclear(address, reason) if named.contains(address) => dangers.push(format!(
+                    "cannot tell whether the old signer is off: {address} {reason}. Correct the address, or stop that \
+                     signer. If you are sure that it is off, leave out `--old-signer`"
+                )),
+                Sighting::Unclear(address, reason) => {
+                    doubts.push(format!("{address} {reason}; if that is your old signer, stop it"));
+                }
+                Sighting::Listens(address) => doubts.push(format!(
+                    "something listens at {address}, without the key. If that is a signer whose device is unplugged, stop it"
+                )),
+                Sighting::Stores(signer, key) => {
+                    doubts.push(format!("the signer {} has {key}, and has not been stopped permanently", signer.name()));
+                }
+                // It may only be hiding the key behind TLS or authentication.
+                Sighting::Opaque(signer) if signer.pid.is_some() => doubts.push(format!(
+                    "the signer {} is running, but did not report the key; if that is your old signer, stop it",
+                    signer.name()
+                )),
+                Sighting::Opaque(signer) => doubts.push(format!(
+                    "the signer {} will start again; if that is your old signer, see `quorate connect --show`",
+                    signer.name()
+                )),
             }
         }
+        Self { dangers, doubts }
     }
-    None
 }
 
-fn address_of(process: &Program) -> Option<OldSigner> {
-    process.address()?.parse().ok()
+/// Returns where a running signer listens. Signatory's address isn't on its command line, so we look at its sockets.
+fn addresses_of(signer: &Program) -> Vec<OldSigner> {
+    let Some(pid) = signer.pid else { return Vec::new() };
+    match signer.address().and_then(|address| address.parse().ok()) {
+        Some(address) => vec![address],
+        None => Listener::of(pid).filter_map(|listener| listener.address.to_string().parse().ok()).collect(),
+    }
 }
 
-fn still_serving(signer: &OldSigner, key: PublicKeyHash, process: Option<&Program>) -> String {
-    let how = process.map(|process| format!(" with `{}`", process.stop().text())).unwrap_or_default();
+fn still_serving(address: &OldSigner, key: PublicKeyHash, signer: Option<&Program>) -> String {
+    let how = match signer.map(stop_command) {
+        Some(Ok(command)) => format!(" with `{}`, then", command.text()),
+        Some(Err(advice)) => format!(". {advice} Then"),
+        None => ", then".to_owned(),
+    };
     format!(
-        "another signer at {signer} still answers with {key}, and two signers with one key can sign two blocks. \
-         Stop it permanently{how}, then try again"
+        "another signer at {address} still answers with {key}, and two signers with one key can sign two blocks. \
+         Stop it permanently{how} try again"
     )
 }
 
 /// Returns the addresses on this machine at which signers usually listen.
-fn usual_addresses(own_listener: SocketAddr) -> Vec<OldSigner> {
+fn usual_addresses(own_listener: Option<SocketAddr>) -> Vec<OldSigner> {
     let ports = SignerAddress::USUAL_PORTS;
     let mut addresses = Vec::new();
     for port in ports {
@@ -228,104 +251,8 @@ fn usual_addresses(own_listener: SocketAddr) -> Vec<OldSigner> {
         }
     }
 
-    addresses.retain(|address| *address != own_listener);
+    addresses.retain(|address| Some(*address) != own_listener);
     addresses.iter().filter_map(|address| address.to_string().parse().ok()).collect()
-}
-
-impl OldSigner {
-    /// Returns whether both have the same port or path. A machine has several names.
-    fn is_like(&self, other: &Self) -> bool {
-        self.to_string().rsplit(':').next() == other.to_string().rsplit(':').next()
-    }
-
-    /// Finds out whether this signer has one of the keys. The error says why that is unclear.
-    async fn probe(&self, keys: &[PublicKeyHash], node: &LocalNode) -> Result<Probe, String> {
-        let silent = |_elapsed| "does not answer".to_owned();
-        if !timeout(PATIENCE, self.listens()).await.map_err(silent)?? {
-            return Ok(Probe::Harmless);
-        }
-        for key in keys {
-            let has = timeout(PATIENCE, self.has(*key)).await.map_err(silent)?;
-            // This cluster answers with its disabled keys too, and may have the port of the old signer. Another
-            // cluster looks the same.
-            if has.ok_or("does not say which keys it has")? && !(node.keys.contains(key) && self.is_quorate().await) {
-                return Ok(Probe::HasKey(*key));
-            }
-        }
-        Ok(if self.is_quorate().await { Probe::Harmless } else { Probe::LacksKeys })
-    }
-
-    async fn listens(&self) -> Result<bool, String> {
-        let unreachable = |error| format!("cannot be reached ({error})");
-        let (connected, is_local) = match self {
-            Self::Port(_) => {
-                let addresses = lookup_host(self.to_string()).await.map_err(unreachable)?;
-                let addresses: Vec<_> = addresses.collect();
-                // A machine without IPv6 has several errors for `[::1]`.
-                let is_local = addresses.iter().all(|address| address.ip().is_loopback());
-                (TcpStream::connect(&*addresses).await.map(drop), is_local)
-            }
-            Self::Unix(path) => (UnixStream::connect(path).await.map(drop), false),
-        };
-        let closed = [ErrorKind::ConnectionRefused, ErrorKind::NotFound];
-        match connected {
-            Ok(()) => Ok(true),
-            Err(error) if is_local || closed.contains(&error.kind()) => Ok(false),
-            Err(error) => Err(unreachable(error)),
-        }
-    }
-
-    /// Returns whether the signer has this key, or `None` without a clear answer.
-    async fn has(&self, key: PublicKeyHash) -> Option<bool> {
-        let url = match self {
-            Self::Port(url) => url,
-            Self::Unix(path) => {
-                return ask_socket(UnixStream::connect(path).await.ok()?, key).await;
-            }
-        };
-        let socket = async { ask_socket(TcpStream::connect(self.to_string()).await.ok()?, key).await };
-        tokio::select! {
-            Some((status, body)) = ask_http(url, key) => match status.as_u16() {
-                200 => Some(body.contains("public_key")),
-                // octez-signer answers 500 for an unknown key, and a proxy 502 or 503 for a stopped signer.
-                404 | 500..=503 => Some(false),
-                _ => None,
-            },
-            Some(has) = socket => Some(has),
-            else => None,
-        }
-    }
-
-    /// Recognizes Quorate by its error for an unknown key, which passes every load balancer.
-    async fn is_quorate(&self) -> bool {
-        let Self::Port(url) = self else { return false };
-        let answer = ask_http(url, NO_KEY).await;
-        answer.is_some_and(|(_, body)| body.contains(node::request::reply::UNKNOWN_KEY_MARK))
-    }
-}
-
-/// Asks for a public key over HTTP.
-async fn ask_http(url: &Url, key: impl fmt::Display) -> Option<(StatusCode, String)> {
-    // The answer can only refuse an enrollment, so any certificate will do.
-    let http = http_client::https_builder()
-        .danger_accept_invalid_certs(true)
-        .redirect(Policy::none())
-        .timeout(PATIENCE)
-        .build()
-        .ok()?;
-    let base = url.as_str().trim_end_matches('/');
-    let answer = http.get(format!("{base}/keys/{key}")).send().await.ok()?;
-    let status = answer.status();
-    let body = Limited::new(reqwest::Body::from(answer), ANSWER_BYTES_MAX).collect().await.ok()?.to_bytes();
-    Some((status, String::from_utf8_lossy(&body).into_owned()))
-}
-
-/// Asks for a public key in octez's socket protocol.
-async fn ask_socket(signer: impl AsyncRead + AsyncWrite + Unpin, key: PublicKeyHash) -> Option<bool> {
-    match ask_public_key(signer, key).await {
-        Err(WireError::Silent(_)) => None,
-        answer => Some(answer.is_ok()),
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, fs};
 
 use node::input::{self, WRITTEN_BYTES_MAX};
@@ -82,6 +83,11 @@ impl Wallet {
             true => serde_json::from_str(&self.text(name)?).ok(),
             false => Some(T::default()),
         }
+    }
+
+    /// Returns the time since its keys last changed.
+    pub(crate) fn keys_age(&self) -> Option<Duration> {
+        fs::metadata(self.0.join("secret_keys")).ok()?.modified().ok()?.elapsed().ok()
     }
 
     /// Returns the address of its octez-node.

@@ -25,8 +25,8 @@ fn the_same_line_replaces_a_node() {
         It gets your secret key, and replaces n3 for good. Is it yours? (yes/no): «yes»
         ... --heartbeat-url URL
         1 of 3 nodes may fail now
-        The load balancer of your baker does not know 10.0.0.4.
-        On its machine, run:
+        Your baker's load balancer should pick up 10.0.0.4 within a minute.
+        If `quorate check` on the baker host says otherwise, run there:
             quorate connect 10.0.0.1";
     invite.ends(0, replaced);
 
@@ -146,7 +146,7 @@ fn a_node_gets_a_new_address_and_the_cluster_a_second_key() {
         This machine was at 10.0.0.8, and is at 10.0.0.7 now. Tell the others? (yes/no): «yes»
         ... --heartbeat-url URL
         1 of 3 nodes may fail now
-        The load balancer of your baker does not know 10.0.0.7. ...";
+        Your baker's load balancer should pick up 10.0.0.7 within a minute. ...";
     site.run(2, "setup --address 10.0.0.7").ends(0, moved);
     assert!(site.signs(7, 8_012_371));
     site.until(3, "cluster status", "10.0.0.7:7101");
@@ -195,6 +195,12 @@ fn check_names_the_most_expensive_problem_first_r24() {
         * other things are fine. `quorate check --all` lists them.";
     site.until(1, "check", "does not know n2 and n3");
     site.run(1, "check").ends(1, problems);
+    site.until(2, "check", "does not know n2 and n3");
+    for removal in ["invite n1", "cluster remove n1"] {
+        let declined =
+            "WARNING: this removes the last node that the load balancer on 10.0.0.10 knows. ... continue: «no» ...";
+        site.run(2, removal).ends(1, declined);
+    }
     ask_if_ready("[1-3]");
     site.script(1, "key edit $BAKER --operation ballot --ballot yay --yes").unwrap();
     // On a busy machine, one slow write is a warning until the next one.

@@ -1,31 +1,37 @@
 //! The checks on the machine of the baker: they ask as octez does, through the load balancer. Nothing is signed.
 
-use std::time::Duration;
+use std::path::Path;
 
 use futures_util::future::join_all;
 use node::exit::{Exit, ExitError};
-use node::facts::{Roster, Server};
+use node::facts::Roster;
 use node::request::reply::UNKNOWN_KEY_MARK;
 use reqwest::Url;
-use rules::names::Address;
 use status::words::and;
-use status::{Cost, Problem};
+use status::{Code, Cost, Problem};
 use tezos::PublicKeyHash;
-use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{Instant, sleep, timeout};
 
 use super::findings::{Findings, found};
-use super::wallets;
-use crate::local::balancer::{Balancer, get};
-use crate::local::machine::{Machine, PAUSE};
-use crate::local::network::address_towards;
+use super::ports::{closed, through, try_all};
+use super::{connected, following, requests, wallets};
+use crate::baker_host::client::Client;
+use crate::baker_host::connection::Connection;
+use crate::baker_host::frontend::Frontend;
+use crate::baker_host::nodes;
+use crate::baker_host::record::Node;
+use crate::baker_host::survey::{Survey, find_needed_keys, real_path};
+use crate::local::http::get;
+use crate::local::machine::Machine;
+use crate::local::octez::unidentified_units;
 use crate::local::old_signer::NO_KEY;
 
-/// How long a port may take to answer, and HAProxy to notice a node.
-const PATIENCE: Duration = Duration::from_secs(3);
-
 /// Checks the signer at a typed address.
-pub(super) async fn look_at(findings: &mut Findings, machine: &Machine, typed: &str) -> Result<(), ExitError> {
+pub(super) async fn look_at(
+    findings: &mut Findings,
+    machine: &Machine,
+    survey: &Survey,
+    typed: &str,
+) -> Result<(), ExitError> {
     let full = if typed.contains("://") { typed.to_owned() } else { format!("http://{typed}") };
     let full = full.trim_end_matches('/').replace("//localhost:", "//127.0.0.1:");
     // The address in a wallet ends with its key.
@@ -37,55 +43,151 @@ pub(super) async fn look_at(findings: &mut Findings, machine: &Machine, typed: &
     }
     let next = "If you have no cluster yet, run `quorate setup` on its first machine. Otherwise start your load balancer,\n\
                 or get one with the address of a node";
-    if answers(findings, base, (next, "quorate connect ADDRESS")).await {
-        wallets::look(findings, machine, base, given, &[]).await;
+    if !answers(findings, base, (next, "quorate connect ADDRESS")).await {
+        return Ok(());
     }
+
+    let connection = survey.connections.iter().find(|connection| connection.frontend().url == base);
+    let frontend = connection.map_or_else(|| Frontend::at(base), Connection::frontend);
+    let mut clients = connection.map_or_else(|| survey.clients(), |connection| survey.clients_for(connection));
+    let signers = wallets::look(findings, machine, survey, &clients, &frontend, given, &[]).await;
+
+    clients.retain(|client| client.aliases.iter().any(|alias| frontend.serves(alias)));
+    for client in clients.iter().filter(|client| client.bakes_among(&clients)) {
+        requests::look(findings, base, client, &[], &signers).await;
+    }
+    findings.notes.push("Not checked: the cluster's health, and whether it has signed for your baker.".to_owned());
     Ok(())
 }
 
-/// Checks the load balancer of `quorate connect`, and the way to each node.
+/// Checks a connection, from its load balancer to its bakers. `named` is the wallet that `connect` was just given.
 pub(in crate::commands) async fn look(
     findings: &mut Findings,
     machine: &Machine,
-    balancer: &Balancer,
-    roster: Option<&Roster>,
+    survey: &Survey,
+    connection: &Connection,
+    named: Option<&Path>,
 ) {
-    if roster.is_some_and(|it| it.keys.is_empty()) {
-        let next = "If you have moved back to another signer, that is right. Otherwise, finish what you have begun on a node.\n\
-                    `quorate check` there says what is next.";
-        findings.add("", [found(Cost::Now, "The cluster signs with no key").next(next)]);
-        // One node has said that, so the wallets count if the others say otherwise.
-        if get(&format!("{}/keys/{NO_KEY}", balancer.url()), None)
-            .await
-            .is_ok_and(|it| it.body.contains(UNKNOWN_KEY_MARK))
-        {
-            wallets::look(findings, machine, &balancer.url(), None, &[]).await;
-        }
+    let frontend = connection.frontend();
+    let roster = nodes::best_roster(&connection.record).await;
+    if !load_balancer(findings, machine, connection, roster.as_ref()).await {
         return;
     }
-    let (url, known) = (balancer.url(), balancer.nodes());
+
+    let mut clients = survey.clients_for(connection);
+    let keys = Vec::from_iter(roster.iter().flat_map(|roster| &roster.keys));
+    let signers = wallets::look(findings, machine, survey, &clients, &frontend, None, &keys).await;
+    for dir in connection.record.wallets.keys().filter(|dir| !dir.exists()) {
+        let problem = found(Cost::Later, format!("The wallet {} is missing or inaccessible", dir.display()));
+        findings.report([problem.run("If you have moved it, add `--base-dir DIR` to this command", "quorate connect")]);
+    }
+    let Some(roster) = roster.as_ref().filter(|_| !keys.is_empty()) else { return };
+
+    find_needed_keys(&mut clients, roster).await;
+    clients.retain(|client| client.uses(connection) || client.is_in_use() && !client.needed.is_empty());
+    let is_named = |client: &Client<'_>| named.is_some_and(|dir| real_path(dir) == real_path(&client.wallet.0));
+
+    let reports = nodes::host_reports(&connection.servers()).await;
+    let mut is_connected = clients.is_empty() && connected::look(findings, None, &keys, &reports);
+    for client in clients.iter().filter(|client| client.bakes_among(&clients) || is_named(client)) {
+        let mut keys = keys.clone();
+        keys.retain(|key| client.aliases.iter().any(|alias| alias.key == key.key && frontend.serves(alias)));
+
+        requests::look(findings, &frontend.url, client, &keys, &signers).await;
+        requests::starts_at_boot(findings, client);
+        connected::needed_keys(findings, client, &keys);
+        is_connected |= connected::look(findings, Some(client), &keys, &reports);
+    }
+
+    if !is_connected && clients.is_empty() {
+        findings.report([no_wallet(&frontend, roster)]);
+    } else if !is_connected && named.is_none() && !clients.iter().any(Client::has_baker) {
+        findings.report(hidden_baker(survey));
+    }
+}
+
+/// Checks the load balancer and the cluster behind it. Returns whether Quorate answers there.
+async fn load_balancer(
+    findings: &mut Findings,
+    machine: &Machine,
+    connection: &Connection,
+    roster: Option<&Roster>,
+) -> bool {
+    let url = connection.frontend().url;
+    if roster.is_some_and(|roster| roster.keys.is_empty()) {
+        let next = "If you have moved back to another signer, that is right. Otherwise, finish what you have begun on a node.\n\
+                    `quorate check` there says what is next.";
+        findings.report([found(Cost::Now, "The cluster signs with no key").next(next)]);
+        // One node has said that, so the wallets count if the others say otherwise.
+        return get(&format!("{url}/keys/{NO_KEY}"), None).await.is_ok_and(|got| got.body.contains(UNKNOWN_KEY_MARK));
+    }
+
     let is_up = answers(findings, &url, ("Run", "quorate connect")).await;
-    if let Some(roster) = roster {
-        let new = Vec::from_iter(roster.nodes.iter().filter(|node| known.iter().all(|it| it.signer != node.signer)));
-        let unknown =
-            found(Cost::Soon, format!("The load balancer does not know {}", and(new.iter().map(|it| &it.name))));
-        findings
-            .add("the load balancer knows all nodes", (!new.is_empty()).then(|| unknown.run("Run", "quorate connect")));
-        let tried = join_all(roster.nodes.iter().map(async |node| (node, try_ports(node).await))).await;
-        findings.add("both ports of each node are open to this machine", closed(&tried).await);
-        let open = known.iter().filter(|node| tried.iter().any(|(it, trip)| it.signer == node.signer && trip.is_ok()));
-        if is_up {
-            let problems = join_all(open.map(|node| through(&url, node))).await;
-            findings.add("each node within reach answers through the load balancer", problems.into_iter().flatten());
-        }
-    } else {
+    let Some(roster) = roster else {
         let problem = found(Cost::Now, "No node that the load balancer knows says which nodes the cluster has");
         let next = "Run `quorate check` on a node. If that works, run here, with its address";
-        findings.add("", [problem.run(next, "quorate connect ADDRESS")]);
+        findings.report([problem.run(next, "quorate connect ADDRESS")]);
+        return is_up;
+    };
+
+    let tried = try_all(roster).await;
+    findings.add("both ports of each node are open to this machine", closed(&tried).await);
+    let mut known = following::look(findings, machine, connection, roster).await;
+    known.retain(|node| tried.iter().any(|(server, round_trip)| server.signer == node.signer && round_trip.is_ok()));
+    if is_up && !known.is_empty() {
+        let problems = join_all(known.iter().map(|node| through(&url, &node.name))).await;
+        findings.add("each node within reach answers through the load balancer", problems.into_iter().flatten());
     }
-    if is_up {
-        wallets::look(findings, machine, &url, None, roster.map_or(&[], |it| &it.keys)).await;
+
+    cluster_problems(findings, roster).await;
+    is_up
+}
+
+/// Lists the cluster's problems without their commands, because a compromised node must not tell root what to run here.
+async fn cluster_problems(findings: &mut Findings, roster: &Roster) {
+    let source = Vec::from_iter(roster.nodes.first().map(Node::from));
+    let Some(report) = nodes::host_reports(&source).await.reports.pop() else {
+        findings.notes.push("Not checked: the cluster's own problems. Run `quorate check` on a node.".to_owned());
+        return;
+    };
+    if report.problems.is_empty() {
+        findings.add("the cluster reports no problem", None);
     }
+
+    for problem in report.problems {
+        // Until the baker is connected, the cluster naturally complains about its silence.
+        let prevents_signing = problem.stops_baking() && matches!(problem.code, Code::KeyMissing | Code::KeyDisabled);
+        if findings.is_connecting && !prevents_signing {
+            continue;
+        }
+        let cost = if problem.cost <= Cost::Soon { problem.cost } else { Cost::Nothing };
+        findings.report([
+            found(cost, problem.what).next("The cluster reports this. `quorate check` on a node shows the fix.")
+        ]);
+    }
+}
+
+fn no_wallet(frontend: &Frontend, roster: &Roster) -> Problem {
+    let url = frontend.external_url().unwrap_or_else(|| frontend.url.clone());
+    let next = "Run `quorate connect ADDRESS --base-dir DIR`. If the wallet isn't on this host's file system, back it up, run this\n\
+                for each of the baker's keys with its alias as NAME, and restart the baker:";
+    let imports =
+        roster.keys.iter().map(|key| format!("octez-client import secret key NAME {url}/{} --force", key.key));
+    Problem {
+        commands: imports.collect(),
+        ..found(Cost::Now, "No wallet of octez for this cluster was found here").next(next)
+    }
+}
+
+/// Points out containers and stopped units that could hold a baker whose wallet we haven't seen.
+fn hidden_baker(survey: &Survey) -> Option<Problem> {
+    let mut places = unidentified_units(&survey.programs);
+    places.extend(survey.bakers_without_wallet().map(|baker| baker.name()));
+
+    let what = format!("Your baker may be in {}, where we can't see which wallet it uses", and(&places));
+    let next =
+        "That wallet may still sign without Quorate. Unless it is listed below, keep the baker off until you have run";
+    (!places.is_empty()).then(|| found(Cost::Now, what).run(next, "quorate connect ADDRESS --base-dir DIR"))
 }
 
 /// Returns whether Quorate answers at an address. `start` says how to start what is there.
@@ -111,73 +213,4 @@ async fn answers(findings: &mut Findings, base: &str, start: (&str, &str)) -> bo
             .get_or_insert_with(|| format!("Quorate answers at {shown}. `quorate check` on a node says more."));
     }
     answers
-}
-
-/// Returns the round trip to a node, or its ports that do not answer.
-pub(in crate::commands) async fn try_ports(node: &Server) -> Result<Duration, Vec<u16>> {
-    let ports = [node.signer.port(), node.ops_port];
-    // Resolve the name first, so that slow DNS isn't mistaken for a firewall or for network latency.
-    let Ok(addresses) = lookup_host(&*node.signer).await.map(Vec::from_iter) else {
-        return Err(ports.to_vec());
-    };
-
-    let start = Instant::now();
-    let connect = async |port| {
-        let mut addresses = addresses.clone();
-        addresses.iter_mut().for_each(|address| address.set_port(port));
-        timeout(PATIENCE, TcpStream::connect(addresses.as_slice())).await
-    };
-    let closed = join_all(ports.map(async |port| (!matches!(connect(port).await, Ok(Ok(_)))).then_some(port))).await;
-    let closed = Vec::from_iter(closed.into_iter().flatten());
-    if closed.is_empty() { Ok(start.elapsed()) } else { Err(closed) }
-}
-
-/// Names the nodes that are off, and gives the firewall rules for the others once.
-pub(in crate::commands) async fn closed(tried: &[(&Server, Result<Duration, Vec<u16>>)]) -> Vec<Problem> {
-    let failed = tried.iter().filter(|(_, trip)| trip.is_err()).map(|(node, _)| *node);
-    let (hidden, off): (Vec<_>, Vec<_>) = failed.partition(|node| node.answers);
-    let names = |nodes: &[&Server]| and(nodes.iter().map(|it| format!("{} ({})", it.name, it.signer.bare_host())));
-    let mut problems = Vec::new();
-    if !off.is_empty() {
-        let problem = found(Cost::Soon, format!("{} cannot be reached from here, nor by the other nodes", names(&off)));
-        problems.push(problem.run("On a node that works, run", "quorate check"));
-    }
-    if !hidden.is_empty() {
-        let ports = tried.iter().filter(|(node, _)| node.answers).filter_map(|(_, trip)| trip.as_ref().err()).flatten();
-        let ports = and(std::collections::BTreeSet::from_iter(ports));
-        let what = format!("This machine cannot reach {} on port {ports}", names(&hidden));
-        let next = "Your baker stops if the other nodes fail. If they have a firewall, run on each of them:";
-        let mut commands = join_all(hidden.iter().map(|it| firewall(&it.signer, it.ops_port))).await;
-        commands.sort();
-        commands.dedup();
-        problems.push(Problem { commands, ..found(Cost::Soon, what).next(next) });
-    }
-    problems
-}
-
-/// Returns the rule that lets this machine reach a node.
-pub(in crate::commands) async fn firewall(signer: &Address, ops_port: u16) -> String {
-    let own = lookup_host(&**signer).await.ok().and_then(|mut all| all.find_map(address_towards));
-    let own = own.map_or_else(|| "THIS_MACHINE".to_owned(), |own| own.to_string());
-    format!("ufw allow proto tcp from {own} to any port {},{ops_port}", signer.port())
-}
-
-/// Asks one node for a key that nobody has. The load balancer takes that there only if the node is ready.
-pub(in crate::commands) async fn through(url: &str, node: &Server) -> Option<Problem> {
-    let (name, start) = (&*node.name, Instant::now());
-    let why = loop {
-        let why = match get(&format!("{url}/keys/{NO_KEY}"), Some(name)).await {
-            Ok(got) if got.node.as_deref() != Some(name) => {
-                "is not ready, so the load balancer does not use it".to_owned()
-            }
-            Ok(got) if got.body.contains(UNKNOWN_KEY_MARK) => return None,
-            Ok(got) => format!("answers {} through the load balancer: {:.200}", got.status, format!("{:?}", got.body)),
-            Err(error) => format!("does not answer through the load balancer: {error}"),
-        };
-        if start.elapsed() > PATIENCE {
-            break why;
-        }
-        sleep(PAUSE).await;
-    };
-    Some(found(Cost::Soon, format!("{name} {why}")).run(format!("On {name}, run"), "quorate check"))
 }

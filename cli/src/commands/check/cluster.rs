@@ -6,14 +6,14 @@ use node::keys::device::listeners::open_to_others;
 use node::octez_node::OctezNode;
 use status::words::{and, capital, duration};
 use status::{Code, Cost, NodeReport, Problem, Status, needed_keys};
-use tezos::{ChainId, PublicKeyHash};
+use tezos::{ChainId, OperationName, PublicKeyHash};
 
 use super::findings::{Findings, found};
 use super::signers;
 use crate::local::AdminClient;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
-use crate::local::old_signer::{self, LocalNode};
+use crate::local::old_signer::{self, LocalNode, Scan, Sighting};
 
 pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &Status) -> Result<(), ExitError> {
     let (config, node, mut problems) = (machine.config()?, machine.node()?, status.problems());
@@ -28,6 +28,7 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     if status.leader.is_some() && !is_cut_off && !status.has_given_way() {
         let reports = node.keys().await?;
         let enabled = reports.enabled();
+        findings.report(enabled.iter().filter_map(|key| can_register_keys(&reports, *key)));
         if let Some(chain) = config.octez_node.as_ref().filter(|_| !enabled.is_empty()) {
             let compared = async {
                 let (id, _) = chain.head().await?;
@@ -49,9 +50,12 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
         }
         // An open signer of this node is listed already, and ends the search.
         if reports.signers.iter().all(|it| open_to_others(it).is_none()) {
-            let scan = old_signer::scan(&[], &enabled, &LocalNode::running(&config, &reports)).await;
+            let mut programs = Program::find(machine.is_service());
+            programs.retain(|program| !program.is_one_of(&machine.signers()));
+            let sightings = old_signer::search(&programs, &[], &enabled, &LocalNode::running(&config, &reports)).await;
+            let scan = Scan::of(&sightings, &[]);
             findings.notes.extend(scan.doubts.iter().map(|doubt| format!("Note: {doubt}.")));
-            let old = old_signer(machine, status, &reports, &enabled, &scan).await;
+            let old = old_signer(machine, status, &reports, &sightings, &scan);
             findings.add(
                 "no signer at the usual ports of this machine, in its processes or in its units has your keys",
                 old,
@@ -70,24 +74,20 @@ pub(super) async fn look(findings: &mut Findings, machine: &Machine, status: &St
     let (hints, problems): (Vec<_>, Vec<_>) = problems.into_iter().partition(|it| it.cost == Cost::Nothing);
     findings
         .add("the nodes see no problem with each other, your keys, the chain, disks, settings or backups", problems);
-    if !hints.is_empty() {
-        findings.add("", hints);
-    }
+    findings.report(hints);
     Ok(())
 }
 
-async fn old_signer(
+fn old_signer(
     machine: &Machine,
     status: &Status,
     reports: &KeyReports,
-    keys: &[PublicKeyHash],
-    scan: &old_signer::Scan,
+    sightings: &[Sighting<'_>],
+    scan: &Scan,
 ) -> Option<Problem> {
-    let mut programs = Program::find(machine.is_service());
-    programs.retain(|it| !it.is_one_of(&reports.signers) && !it.is_one_of(&machine.signers()));
     let mut old = match scan.dangers.first() {
         Some(danger) => found(Cost::Stake, danger),
-        None => most_serious_signer(machine, &programs, keys).await?,
+        None => most_serious_signer(machine, sightings)?,
     };
     if reports.keys.iter().any(|key| !key.loaded && status.is_in_device(&key.public_key_hash)) {
         let own = match reports.signers.first() {
@@ -100,16 +100,27 @@ async fn old_signer(
     Some(old)
 }
 
-async fn most_serious_signer(machine: &Machine, programs: &[Program], keys: &[PublicKeyHash]) -> Option<Problem> {
-    let mut findings = signers::inspect(programs, keys).await;
-
-    // On a packaged node, every release has failed the check while a signer with unknown keys is running.
-    for (signer, problem) in &mut findings {
-        if signer.pid.is_some() && machine.is_service() {
+fn most_serious_signer(machine: &Machine, sightings: &[Sighting<'_>]) -> Option<Problem> {
+    let problems = sightings.iter().filter_map(|sighting| {
+        let mut problem = signers::problem(sighting)?;
+        // On a packaged node, every release has failed the check while a signer with unknown keys is running.
+        if sighting.program().is_some_and(|signer| signer.pid.is_some()) && machine.is_service() {
             problem.cost = problem.cost.min(Cost::Later);
         }
-    }
-    findings.into_iter().map(|(_, problem)| problem).min_by_key(|problem| problem.cost)
+        Some(problem)
+    });
+    problems.min_by_key(|problem| problem.cost)
+}
+
+/// Points out a permission that is easy to leave behind after a key rotation.
+fn can_register_keys(reports: &KeyReports, key: PublicKeyHash) -> Option<Problem> {
+    reports.enrolled(key)?.policy.operations.contains(&OperationName::UpdateConsensusKey).then(|| {
+        found(
+            Cost::Nothing,
+            format!("{key} can register consensus keys, so an attacker on the baker host could take your tez"),
+        )
+        .next("Unless you are rotating keys right now, remove `update_consensus_key` from its operations.")
+    })
 }
 
 /// Says when each node has last passed a drill.

@@ -41,7 +41,9 @@ pub(in crate::commands) fn check_new(machine: &Machine, signer: &SignerAddress) 
 }
 
 fn asked_directly(signer: &SignerAddress) -> Option<Problem> {
-    let mut bakers = Program::all().into_iter().filter(|it| it.is_baker && (it.pid.is_some() || it.is_enabled));
+    let mut bakers = Program::all()
+        .into_iter()
+        .filter(|it| it.is_baker && !it.has_own_network() && (it.pid.is_some() || it.is_enabled));
     bakers.find_map(|baker| asks(&baker, signer))
 }
 

@@ -17,11 +17,31 @@ pub(in crate::commands) struct Findings {
     pub(in crate::commands) title: Option<String>,
     /// Lines that are neither good nor bad.
     pub(in crate::commands) notes: Vec<String>,
+    /// Whether these are the findings with which `quorate connect` ends.
+    pub(super) is_connecting: bool,
     problems: Vec<Problem>,
     fine: Vec<&'static str>,
 }
 
 impl Findings {
+    pub(in crate::commands) fn for_connect() -> Self {
+        Self { is_connecting: true, ..Self::default() }
+    }
+
+    /// Returns the cost of a problem that fails `check` but not `connect`, because it doesn't keep the baker from connecting.
+    pub(super) const fn advisory(&self, cost: Cost) -> Cost {
+        if self.is_connecting { Cost::Nothing } else { cost }
+    }
+
+    /// Notes problems that aren't listed yet. Unlike [`Self::add`], this claims nothing if there are none.
+    pub(in crate::commands) fn report(&mut self, problems: impl IntoIterator<Item = Problem>) {
+        for problem in problems {
+            if !self.problems.iter().any(|listed| listed.what == problem.what) {
+                self.problems.push(problem);
+            }
+        }
+    }
+
     /// Notes the problems of one thing. If there are none, `fine` is true of it.
     pub(in crate::commands) fn add(&mut self, fine: &'static str, problems: impl IntoIterator<Item = Problem>) {
         let before = self.problems.len();

@@ -7,25 +7,49 @@ use tezos::printed::shell;
 use tezos::{PublicKey, PublicKeyHash};
 
 use super::findings::{Findings, found};
-use crate::local::balancer::get;
+use super::signers::revived_by;
+use crate::baker_host::client::Client;
+use crate::local::http::get;
 use crate::local::octez::Program;
+use crate::local::old_signer::Sighting;
 use crate::local::wallets::{Alias, REQUESTS, Signs, Wallet};
 
 /// `keys` are those that the wallet asks for at `base`, as far as they are known.
 pub(super) async fn look(
     findings: &mut Findings,
     base: &str,
-    (wallet, aliases): (&Wallet, &[Alias]),
-    baker: Option<&Program>,
+    client: &Client<'_>,
     keys: &[&RosterKey],
+    signers: &[Sighting<'_>],
 ) {
+    let Client { wallet, aliases, .. } = client;
+    let baker = client.bakers.first();
+
     request_key(findings, base, (wallet, aliases), keys).await;
     if let Some(baker) = baker {
-        running(findings, baker, aliases, keys);
+        running(findings, baker, aliases, keys, signers);
     }
     if baker.is_none_or(|it| it.pid.is_some()) {
         keeps_up(findings, aliases, keys);
     }
+}
+
+pub(super) fn starts_at_boot(findings: &mut Findings, client: &Client<'_>) {
+    let Some((baker, service)) = client.bakers.iter().find_map(|baker| Some((baker, baker.service.as_ref()?))) else {
+        findings
+            .notes
+            .push("Not checked: whether your baker starts at boot, because no unit was found for it.".to_owned());
+        return;
+    };
+
+    let fix = match baker.is_enabled {
+        true => service.unit.waits_for_login().map(|user| format!("loginctl enable-linger {}", shell(user))),
+        false => Some(service.handle.systemctl("enable").text()),
+    };
+    let problem =
+        found(findings.advisory(Cost::Later), format!("Your baker {} won't start after a reboot", baker.name()));
+    findings
+        .add("your baker starts at boot", fix.map(|command| problem.run("Once its wallet uses Quorate, run", command)));
 }
 
 /// Returns the keys that a wallet can sign with, in the order in which octez looks for a request key.
@@ -33,14 +57,14 @@ fn own(aliases: &[Alias]) -> impl Iterator<Item = PublicKeyHash> {
     aliases.iter().filter(|it| it.signs != Signs::Never).map(|it| it.key)
 }
 
-fn running(findings: &mut Findings, baker: &Program, aliases: &[Alias], keys: &[&RosterKey]) {
+fn running(findings: &mut Findings, baker: &Program, aliases: &[Alias], keys: &[&RosterKey], signers: &[Sighting<'_>]) {
     let others = keys.iter().filter(|key| !key.shared).flat_map(|key| {
         let others = key.bakers.iter().filter(|(other, _)| own(aliases).all(|it| it != **other));
         others.map(|(_, level)| key.is_current(*level))
     });
     // `None` if there is no other baker.
     let other_bakes = others.max();
-    let off = baker.unit.as_ref().filter(|_| baker.pid.is_none()).map(|unit| {
+    let off = baker.restart().filter(|_| baker.pid.is_none()).map(|restart| {
         let (cost, next) = match other_bakes {
             Some(false) => (Cost::Now, "If no other machine has its request key, run"),
             Some(true) => {
@@ -48,9 +72,13 @@ fn running(findings: &mut Findings, baker: &Program, aliases: &[Alias], keys: &[
             }
             None => (Cost::Now, "If no other baker uses its keys, run"),
         };
-        found(cost, format!("Your baker {} is off", unit.name)).run(next, unit.systemctl("start").text())
+        let problem = found(cost, format!("Your baker {} is off", baker.name()));
+        match revived_by(baker, signers) {
+            Some(advice) => problem.next(advice),
+            None => problem.run(next, restart.text()),
+        }
     });
-    if other_bakes.is_some() {
+    if other_bakes.is_some() && !baker.words.is_empty() {
         let forgets = baker.words.iter().all(|word| word != "--record-state").then(|| {
             found(
                 Cost::Later,

@@ -17,6 +17,7 @@ use rules::member::Fingerprint;
 use rules::state::NodeStatus;
 use status::NodeReport;
 use status::Status;
+use status::words::and;
 use status::{Silence, unknown_to};
 use tokio::time::{Instant, sleep};
 
@@ -52,6 +53,7 @@ pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: boo
         let leave = leave.iter().map(|text| status.find(text).map_err(|what| ExitError::new(Exit::Config, what)));
         let leave: BTreeSet<u64> = leave.collect::<Result<_, _>>()?;
         check_responding(&status, &leave)?;
+        confirm_stranding(&status, &leave, yes)?;
         for old in status.nodes.iter().filter(|node| leave.contains(&node.id)) {
             if responds(&status, old) && old.status < NodeStatus::Leaving {
                 let question = format!("Node {} is running. Remove it permanently?", old.id);
@@ -66,16 +68,16 @@ pub(super) fn run(file: &Path, join: Vec<MemberSpec>, leave: &[String], yes: boo
     })
 }
 
-pub(super) fn show_connect(config: &Config) {
+pub(super) fn show_connect(config: &Config, purpose: &str) {
     if config.signer.tls.is_none() {
-        output::line(&format!("to give your baker these nodes, run on its machine: {}", config.connect_command()));
+        output::line(&format!("{purpose}, run on its machine: {}", config.connect_command()));
     }
 }
 
 /// Prints what is still to do after a change. `status` is the last one.
 async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result<(), ExitError> {
     load_balancers::lines(config, &status.hosts()).iter().for_each(|line| output::line(line));
-    show_connect(config);
+    show_connect(config, "if your baker's load balancer doesn't follow within a minute");
     let own = status.nodes.iter().find(|node| status.me == Some(node.id));
     if own.is_none_or(|own| !own.votes) {
         output::line("this node was removed and has stopped");
@@ -84,6 +86,36 @@ async fn conclude(node: &AdminClient, config: &Config, status: Status) -> Result
     check::print_missing(node, &check::enabled_keys(node).await?).await;
     let status = settled(node).await?;
     status.not_baking.iter().chain([&status.summary()]).for_each(|text| output::line(text));
+    Ok(())
+}
+
+/// Asks before removing every running node that some baker host knows, and warns if a host won't be able to follow.
+pub(in crate::commands) fn confirm_stranding(
+    status: &Status,
+    leave: &BTreeSet<u64>,
+    yes: bool,
+) -> Result<(), ExitError> {
+    // A repeated command was confirmed the first time.
+    if !status.nodes.iter().any(|node| leave.contains(&node.id) && node.status < NodeStatus::Leaving) {
+        return Ok(());
+    }
+
+    let stranded = status.load_balancers.iter().filter(|(_, known)| known.is_subset(leave));
+    let hosts = and(stranded.map(|(host, _)| host));
+    if !hosts.is_empty() {
+        let warning = format!(
+            "this removes the last node that the load balancer on {hosts} knows.\n\
+             A baker there gets no signatures until you run `quorate connect ADDRESS` on that host."
+        );
+        return output::confirm_despite(&[warning], "Continue anyway?", yes);
+    }
+
+    let voters = Vec::from_iter(status.nodes.iter().filter(|node| node.votes));
+    if voters.iter().filter(|node| !leave.contains(&node.id)).count() <= voters.len() / 2 {
+        output::note(
+            "Too few nodes remain to vouch for the new ones, so run `quorate connect ADDRESS` on each baker host afterward.",
+        );
+    }
     Ok(())
 }
 

@@ -72,7 +72,7 @@ impl Args {
         }
 
         show_old_nodes(&node.status().await?);
-        super::change::show_connect(config);
+        super::change::show_connect(config, "to give your baker these nodes");
         Ok(())
     }
 

@@ -1,22 +1,79 @@
-//! Decides which commands point the wallets of this machine to the load balancer.
+//! Decides which commands point the wallets of this machine at the load balancer.
+//!
+//! **Invariant:** if one baker's wallet has to be left to the operator, the plan runs no command at all. That baker still
+//! needs its old signer, and switching only the other bakers would put two signers to use.
 
 use std::collections::BTreeSet;
 
 use node::exit::{Exit, ExitError};
 use node::facts::{Roster, RosterKey};
-use rules::state::KeyRole;
-use status::words::{TWO_BAKERS, and};
+use status::words::{TWO_BAKERS, and, capital};
 use status::{Cost, Problem};
 use tezos::PublicKeyHash;
 
-use super::client::Client;
+use crate::baker_host::client::Client;
+use crate::baker_host::frontend::Frontend;
 use crate::commands::check::findings::{Findings, found};
-use crate::commands::check::wallets::old_signers;
-use crate::local::octez::{Line, Program, account};
+use crate::commands::check::signers::revived_by;
+use crate::local::line::{Line, account};
+use crate::local::old_signer::{Sighting, stored_keys};
 use crate::local::output::note;
+use crate::local::stopping::stop_command;
 use crate::local::wallets::{Alias, REQUESTS, Signs, Wallet};
 
-/// What `connect` does after the yes.
+/// A wallet, and the keys that it should request from the cluster.
+pub(super) struct Target<'a> {
+    pub(super) client: &'a Client<'a>,
+    /// Whether a baker may use this wallet.
+    pub(super) bakes: bool,
+    keys: Vec<&'a RosterKey>,
+    is_only_baker: bool,
+    /// Whether another baker on this host has one of the keys.
+    has_twin: bool,
+}
+
+/// Assigns the cluster's keys to the wallets. `named` are the keys that the baker must get in any case.
+pub(super) fn targets<'a>(
+    clients: &'a [Client<'a>],
+    roster: &'a Roster,
+    named: &[PublicKeyHash],
+) -> Result<Vec<Target<'a>>, ExitError> {
+    let keys = Vec::from_iter(roster.keys.iter().map(|key| key.key));
+    if clients.is_empty() || keys.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let users = |key| clients.iter().filter(|client| client.bakes_among(clients) && client.wants(key)).count();
+    let is_new = keys.iter().all(|key| users(*key) == 0);
+    // Without request authentication, nothing would keep a second baker out.
+    let is_clear =
+        roster.only_key().is_some_and(|key| users(key.key) > 0 || !key.is_baking() || !key.authorized_keys.is_empty());
+    let missing =
+        Vec::from_iter(keys.iter().copied().filter(|key| users(*key) == 0 && (is_clear || named.contains(key))));
+
+    let only_baker = match Client::only_baker(clients) {
+        Err(error) if is_new || missing.iter().any(|key| named.contains(key)) => return Err(error),
+        found => found.ok(),
+    };
+    if is_new && missing.is_empty() {
+        let what = format!(
+            "no baker here signs with {}.\nIf another baker has them, read two-bakers.md first. For each key of this one, add: --key KEY",
+            and(&keys)
+        );
+        return Err(ExitError::new(Exit::Config, what));
+    }
+
+    let target = |client: &'a Client<'a>| {
+        let is_only_baker = only_baker.is_some_and(|baker| baker.wallet == client.wallet);
+        let is_wanted = |key: &&RosterKey| client.wants(key.key) || is_only_baker && missing.contains(&key.key);
+        let keys = Vec::from_iter(roster.keys.iter().filter(is_wanted));
+        let has_twin = keys.iter().any(|key| users(key.key) > 1);
+        Target { client, bakes: client.bakes_among(clients), keys, is_only_baker, has_twin }
+    };
+    Ok(clients.iter().map(target).filter(|target| !target.keys.is_empty()).collect())
+}
+
+/// What `connect` does once the operator has confirmed.
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) lines: Vec<Line>,
@@ -24,152 +81,88 @@ pub(super) struct Plan {
     pub(super) starts: Vec<Line>,
     /// The key that each changed name must have then.
     imported: Vec<(Wallet, String, PublicKeyHash)>,
-    /// Each asks for a signature as a baker does.
+    /// Each requests a signature the way that a baker does.
     tests: Vec<Line>,
-    /// What is left to the person.
+    /// What is left to the operator.
     problems: Vec<Problem>,
     notes: Vec<String>,
 }
 
 impl Plan {
-    /// `named` are the keys that the baker must get in any case.
+    /// An old signer is disabled only if all of its keys are among `retirable`.
     pub(super) async fn new(
-        programs: &[Program],
-        clients: &[Client<'_>],
-        (roster, url): (&Roster, &str),
-        named: &[PublicKeyHash],
-    ) -> Result<Self, ExitError> {
-        let (mut plan, keys) = (Self::default(), Vec::from_iter(roster.keys.iter().map(|it| it.key)));
-        if clients.is_empty() && !keys.is_empty() {
-            let next = format!("Add `--base-dir DIR`, or give your baker the address {url}/KEY yourself.");
-            plan.problems.push(found(Cost::Now, "No wallet of octez for this cluster was found here").next(next));
-            return Ok(plan);
+        targets: &[Target<'_>],
+        frontend: &Frontend,
+        signers: &[Sighting<'_>],
+        retirable: &[PublicKeyHash],
+    ) -> Self {
+        let mut plan = Self::default();
+        let mut automatic = Vec::new();
+        let mut is_blocked = targets.is_empty();
+        for target in targets {
+            let change = Change::of(target, frontend).await;
+            plan.notes.extend(target.has_remote_twin().then(|| format!("\n{TWO_BAKERS}")));
+            match change.manual_steps(signers) {
+                Some(problem) => {
+                    plan.problems.push(problem);
+                    is_blocked |= target.bakes;
+                }
+                None => automatic.push(change),
+            }
         }
-        let users = |key| clients.iter().filter(|it| it.bakes_among(clients) && it.signs(key)).count();
-        let is_new = !keys.is_empty() && keys.iter().all(|key| users(*key) == 0);
-        // Without signed requests, nothing would keep a second baker out.
-        let is_clear =
-            roster.only_key().is_some_and(|it| users(it.key) > 0 || !it.is_baking() || !it.authorized_keys.is_empty());
-        let missing =
-            Vec::from_iter(keys.iter().copied().filter(|key| users(*key) == 0 && (is_clear || named.contains(key))));
-        let baker = match Client::only_baker(clients) {
-            Err(error) if is_new || missing.iter().any(|key| named.contains(key)) => return Err(error),
-            found => found.ok(),
-        };
-        if is_new && missing.is_empty() {
-            let what = format!(
-                "no baker here signs with {}.\nIf another baker has them, read two-bakers.md first. For each key of this one, add: --key KEY",
-                and(&keys)
-            );
-            return Err(ExitError::new(Exit::Config, what));
+
+        if !is_blocked {
+            plan.disable_signers(signers, retirable);
+            automatic.iter().for_each(|change| plan.add(change, signers));
         }
-        // A signer with other keys too is left to the person, as is one without a unit.
-        for (signer, _) in old_signers(programs, &keys).filter(|(it, _)| it.unit.is_some()) {
-            let aliases = signer.wallet.clone().and_then(|dir| Wallet(dir).aliases());
-            if aliases.is_some_and(|all| all.iter().all(|it| it.signs == Signs::Never || keys.contains(&it.key))) {
+        plan
+    }
+
+    fn disable_signers(&mut self, signers: &[Sighting<'_>], retirable: &[PublicKeyHash]) {
+        for signer in signers.iter().filter_map(Sighting::program).filter(|signer| signer.service.is_some()) {
+            if stored_keys(signer).is_some_and(|keys| keys.iter().all(|key| retirable.contains(key)))
+                && let Ok(command) = stop_command(signer)
+            {
                 note(&format!("Your old signer is {}. It keeps its files.", signer.name()));
-                plan.lines.push(signer.stop());
+                self.lines.push(command);
             }
         }
-        for client in clients {
-            let is_baker = baker.is_some_and(|it| it.wallet == client.wallet);
-            let wanted = Vec::from_iter(
-                roster.keys.iter().filter(|it| client.signs(it.key) || is_baker && missing.contains(&it.key)),
-            );
-            plan.add(client, &wanted, url, wanted.iter().all(|it| users(it.key) < 2))?;
-            if is_baker && !wanted.is_empty() && !wanted.iter().any(|it| it.shared || client.may_ask(it)) {
-                plan.lines.extend(client.create_request_key().await);
+    }
+
+    fn add(&mut self, change: &Change<'_>, signers: &[Sighting<'_>]) {
+        let client = change.target.client;
+        self.tests.extend(change.target.test());
+        self.starts.extend(change.target.start_stopped_baker(signers));
+
+        if !change.imports.is_empty() {
+            note(&introduce(client));
+            self.lines.insert(0, client.prepare());
+            // A baker keeps its keys in memory. If we are interrupted, it must be off rather than signing the old way.
+            if !change.replaced.is_empty() {
+                self.lines.extend(BTreeSet::from_iter(client.running_bakers().flat_map(stop_command)));
             }
-            let has_other = |key: &&RosterKey| !key.shared && key.bakers.keys().any(|it| !client.signs(*it));
-            plan.notes.extend((is_baker && wanted.iter().any(has_other)).then(|| format!("\n{TWO_BAKERS}")));
+            self.notes.extend(change.describe_backup());
+            self.imported.extend(change.imports.iter().map(|(name, key)| (client.wallet.clone(), name.clone(), *key)));
+            self.starts.extend(BTreeSet::from_iter(client.running_bakers().filter_map(|baker| baker.restart())));
         }
-        Ok(plan)
+        self.lines.extend(change.commands());
     }
 
-    fn add(&mut self, client: &Client<'_>, keys: &[&RosterKey], url: &str, may_start: bool) -> Result<(), ExitError> {
-        let ours = |key| Signs::At(format!("{url}/{key}"));
-        let signing =
-            client.aliases.iter().filter(|it| keys.iter().any(|key| key.key == it.key) && it.signs != Signs::Never);
-        let replaced = Vec::from_iter(signing.clone().filter(|it| it.signs != ours(it.key)));
-        let mut imports = Vec::from_iter(replaced.iter().map(|it| (it.name.clone(), it.key)));
-        for key in keys.iter().filter(|it| !client.signs(it.key)) {
-            imports.push((client.name_for(key.key), key.key));
-        }
-        let names = Vec::from_iter(signing.map(|it| (it.name.clone(), it.key)).chain(imports.clone()));
-        let tested = keys.iter().find(|key| key.signs_text && client.may_ask(key));
-        let name =
-            tested.and_then(|key| names.iter().find(|(_, it)| *it == key.key)).filter(|_| !client.bakers.is_empty());
-        self.tests.extend(name.map(|(name, _)| client.line(["sign", "message", "quorate", "for", name])));
-        self.problems.extend(client.bakers.first().and_then(|baker| unnamed(baker, client, keys, &names)));
-        // A baker that is off may be a spare, or have a key that bakes elsewhere.
-        let is_request_key = |it: &Alias| it.name == REQUESTS || keys.iter().any(|key| key.authorizes(it.key));
-        let mut others = client.aliases.iter().filter(|it| it.signs != Signs::Never && !is_request_key(it));
-        let is_safe =
-            others.all(|it| keys.iter().any(|key| key.key == it.key)) && !keys.iter().any(|key| key.is_baking());
-        let off = client
-            .bakers
-            .first()
-            .filter(|it| it.pid.is_none() && it.is_enabled && is_safe && may_start && !keys.is_empty());
-        self.starts.extend(off.and_then(|it| Some(it.unit.as_ref()?.systemctl("start"))));
-        if imports.is_empty() {
-            return Ok(());
-        }
-        let (dir, user) = (client.wallet.0.display(), account(client.user).map(|it| it.name).unwrap_or_default());
-        note(&match client.bakers.first() {
-            Some(baker) => format!("Your baker is {}. It runs as {user}, with the wallet {dir}.", baker.name()),
-            None => format!(
-                "The wallet {dir} of {user} belongs to no baker that was found. If one uses it, restart that afterwards."
-            ),
-        });
-        let running = Vec::from_iter(client.bakers.iter().filter(|it| it.pid.is_some()));
-        if let Some(loose) = running.iter().find(|it| it.unit.is_none()) {
-            let what = format!(
-                "the baker in {} has no unit, so it cannot be restarted. Stop it, run this again, and start it",
-                loose.name()
-            );
-            return Err(ExitError::failed(what));
-        }
-        self.lines.insert(0, client.prepare());
-        // A baker keeps its keys in memory. If this is interrupted, it must be off, and not sign in the old way.
-        self.lines.extend(client.stops().into_iter().filter(|_| !replaced.is_empty()));
-        self.copy(client, replaced.iter().any(|it| it.signs == Signs::Itself));
-        for (name, key) in &imports {
-            self.lines.push(client.line(["import", "secret", "key", name, &format!("{url}/{key}"), "--force"]));
-            self.imported.push((client.wallet.clone(), name.clone(), *key));
-        }
-        self.starts
-            .extend(BTreeSet::from_iter(running.iter().filter_map(|it| Some(it.unit.as_ref()?.systemctl("restart")))));
-        Ok(())
-    }
-
-    /// Checks that each name has kept its address. octez stores whichever public key a node sends.
+    /// Checks that each name has kept its address. Octez stores whichever public key a node sends.
     pub(super) fn check_imports(&self) -> Result<(), ExitError> {
-        self.imported.iter().try_for_each(|(wallet, name, key)| {
-            let is_right = wallet.aliases().iter().flatten().any(|it| it.name == *name && it.key == *key);
-            is_right.then_some(()).ok_or_else(|| {
-                ExitError::failed(format!(
+        for (wallet, name, key) in &self.imported {
+            if !wallet.aliases().iter().flatten().any(|alias| alias.name == *name && alias.key == *key) {
+                return Err(ExitError::failed(format!(
                     "{name:?} in {} is no longer {key}, so no baker was started.\nA node, or something on the way to it, has \
                      sent another key. Keep the baker off. `quorate check` says more.",
                     wallet.0.display()
-                ))
-            })
-        })
-    }
-
-    fn copy(&mut self, client: &Client<'_>, has_secret: bool) {
-        if let Some((line, copy)) = client.copy() {
-            self.lines.push(line);
-            let secrets = client.aliases.iter().any(|it| it.signs == Signs::Itself);
-            let with = match (has_secret, secrets) {
-                (true, _) => "It holds the secret key of your baker.",
-                (false, true) => "It holds the secret keys that the wallet has too.",
-                (false, false) => "It holds no secret key.",
-            };
-            self.notes.push(format!("A copy of the old wallet is in {copy}. {with}"));
+                )));
+            }
         }
+        Ok(())
     }
 
-    /// Says what was kept, and asks for a signature from each baker's wallet.
+    /// Says what was kept and what is left to do, and requests a test signature with each baker's wallet.
     pub(super) fn finish(self, findings: &mut Findings) {
         self.notes.iter().for_each(|text| note(text));
         for test in &self.tests {
@@ -179,29 +172,151 @@ impl Plan {
             });
             findings.add("the wallet of your baker gets a signature", failed);
         }
-        if !self.problems.is_empty() {
-            findings.add("", self.problems);
-        }
+        findings.report(self.problems);
     }
 }
 
-/// Names the keys that a baker lacks, if its command line names any.
-fn unnamed(
-    baker: &Program,
-    client: &Client<'_>,
-    keys: &[&RosterKey],
-    names: &[(String, PublicKeyHash)],
-) -> Option<Problem> {
-    let is_named = |name: &String, key: PublicKeyHash| {
-        baker.words.iter().skip_while(|word| *word != "run").any(|word| word == name || *word == key.to_string())
-    };
-    let has = |key| names.iter().any(|(name, it)| *it == key && is_named(name, key));
-    // The address of a baker may only vote.
-    let needed = keys.iter().filter(|it| !has(it.key) && (it.role != KeyRole::Baker || keys.len() == 1));
-    let missing =
-        Vec::from_iter(needed.filter_map(|key| names.iter().find(|(_, it)| *it == key.key)).map(|(name, _)| name));
-    let what = format!("The command line of {} names its keys, but not {}", baker.name(), and(&missing));
-    let next = "If it must bake with them, add these names there, and restart it. Octez's packages have them in BAKER_KEY of\n/etc/default/octez-baker.";
-    let names_any = client.aliases.iter().any(|it| is_named(&it.name, it.key));
-    (names_any && !missing.is_empty()).then(|| found(Cost::Soon, what).next(next))
+impl Target<'_> {
+    fn has_key(&self, hash: PublicKeyHash) -> bool {
+        self.keys.iter().any(|key| key.key == hash)
+    }
+
+    fn has_remote_twin(&self) -> bool {
+        let has_other = |key: &&RosterKey| !key.shared && key.bakers.keys().any(|baker| !self.client.signs(*baker));
+        self.is_only_baker && self.keys.iter().any(has_other)
+    }
+
+    fn test(&self) -> Option<Line> {
+        let client = Some(self.client).filter(|client| client.has_baker() && client.obstacle.is_none())?;
+        let key = self.keys.iter().find(|key| key.signs_text && client.may_ask(key))?.key;
+        let alias = client.aliases.iter().find(|alias| alias.key == key && alias.signs != Signs::Never);
+        let name = alias.map_or_else(|| client.name_for(key), |alias| alias.name.clone());
+        Some(client.line(["sign", "message", "quorate", "for", &name]))
+    }
+
+    /// A stopped baker may be a spare, or have a key that bakes elsewhere, so it is started only in the clearest case.
+    fn start_stopped_baker(&self, signers: &[Sighting<'_>]) -> Option<Line> {
+        let baker = self.client.bakers.first().filter(|baker| baker.pid.is_none() && baker.is_enabled)?;
+
+        let is_request_key =
+            |alias: &Alias| alias.name == REQUESTS || self.keys.iter().any(|key| key.authorizes(alias.key));
+        let is_other_key =
+            |alias: &Alias| alias.signs != Signs::Never && !is_request_key(alias) && !self.has_key(alias.key);
+        if self.has_twin || self.client.aliases.iter().any(is_other_key) || self.keys.iter().any(|key| key.is_baking())
+        {
+            return None;
+        }
+
+        let is_understood =
+            !baker.words.is_empty() && stop_command(baker).is_ok() && revived_by(baker, signers).is_none();
+        baker.restart().filter(|_| is_understood)
+    }
+}
+
+/// What has to change in one wallet.
+struct Change<'a> {
+    target: &'a Target<'a>,
+    /// The load balancer's URL for this wallet, or `None` if its baker can't reach the load balancer.
+    url: Option<String>,
+    /// The entries that still sign in another way.
+    replaced: Vec<&'a Alias>,
+    imports: Vec<(String, PublicKeyHash)>,
+    create_request_key: Option<Line>,
+}
+
+impl<'a> Change<'a> {
+    async fn of(target: &'a Target<'a>, frontend: &Frontend) -> Self {
+        let client = target.client;
+        let url = match client.bakers.first() {
+            Some(baker) if baker.has_own_network() => frontend.external_url(),
+            Some(_) => Some(frontend.url.clone()),
+            // The wallet could belong to a stopped container.
+            None => frontend.external_url().or_else(|| Some(frontend.url.clone())),
+        };
+
+        let signing = client.aliases.iter().filter(|alias| target.has_key(alias.key) && alias.signs != Signs::Never);
+        let replaced = Vec::from_iter(signing.filter(|alias| !frontend.serves(alias)));
+        let mut imports = Vec::from_iter(replaced.iter().map(|alias| (alias.name.clone(), alias.key)));
+        for key in target.keys.iter().filter(|key| !client.signs(key.key)) {
+            imports.push((client.name_for(key.key), key.key));
+        }
+
+        let mut create_request_key = None;
+        if target.is_only_baker && !target.keys.iter().any(|key| key.shared || client.may_ask(key)) {
+            create_request_key = client.create_request_key().await;
+        }
+        Self { target, url, replaced, imports, create_request_key }
+    }
+
+    fn commands(&self) -> Vec<Line> {
+        let client = self.target.client;
+        let mut lines = Vec::new();
+        if let Some(url) = self.url.as_ref().filter(|_| !self.imports.is_empty()) {
+            lines.extend(client.copy().map(|(line, _)| line));
+            for (name, key) in &self.imports {
+                lines.push(client.line(["import", "secret", "key", name, &format!("{url}/{key}"), "--force"]));
+            }
+        }
+        lines.extend(self.create_request_key.clone());
+        lines
+    }
+
+    /// Returns instructions for the operator if we can't safely make this change ourselves.
+    fn manual_steps(&self, signers: &[Sighting<'_>]) -> Option<Problem> {
+        let client = self.target.client;
+        if self.imports.is_empty() && (self.create_request_key.is_none() || client.obstacle.is_none()) {
+            return None;
+        }
+
+        let cost = if self.replaced.is_empty() { Cost::Now } else { Cost::Stake };
+        let problem = found(cost, format!("The wallet {} is not connected yet", client.wallet.0.display()));
+        if let Some(advice) = client.bakers.first().and_then(|baker| revived_by(baker, signers)) {
+            return Some(problem.run(format!("{advice}\nThen run"), "quorate connect"));
+        }
+        if self.url.is_none() {
+            let next = "Its baker's container has its own network, and can't reach the load balancer's loopback address.\n\
+                        Choose a private address of this host that the container can reach, and run";
+            return Some(problem.run(next, "quorate connect ADDRESS --listen IP:PORT"));
+        }
+
+        let obstacle = client.obstacle.map(|obstacle| format!("{}.", capital(obstacle)));
+        let why = obstacle.or_else(|| {
+            client.running_bakers().find_map(|baker| match baker.service {
+                Some(_) => stop_command(baker).err(),
+                None => Some(format!("The baker in {} has no unit, so we can't restart it.", baker.name())),
+            })
+        })?;
+        let next = format!(
+            "{why}\nRun the following {}. Then restart the baker, and run `quorate check` on this host:",
+            client.where_to_run()
+        );
+
+        // The import overwrites a secret key, so it must not run if the backup fails.
+        let script = Vec::from_iter(self.commands().iter().map(Line::text)).join(" &&\n  ");
+        Some(Problem { commands: vec![script], ..problem.next(next) })
+    }
+
+    fn describe_backup(&self) -> Option<String> {
+        let client = self.target.client;
+        let (_, copy) = client.copy()?;
+        let content = if self.replaced.iter().any(|alias| alias.signs == Signs::Itself) {
+            "It holds the secret key of your baker."
+        } else if client.aliases.iter().any(|alias| alias.signs == Signs::Itself) {
+            "It holds the secret keys that the wallet has too."
+        } else {
+            "It holds no secret key."
+        };
+        Some(format!("A copy of the old wallet is in {copy}. {content}"))
+    }
+}
+
+fn introduce(client: &Client<'_>) -> String {
+    let dir = client.wallet.0.display();
+    let user = account(client.user).map(|account| account.name).unwrap_or_default();
+    match client.bakers.first() {
+        Some(baker) => format!("Your baker is {}. It runs as {user}, with the wallet {dir}.", baker.name()),
+        None => format!(
+            "The wallet {dir} of {user} belongs to no baker that was found. If one uses it, restart that afterwards."
+        ),
+    }
 }

@@ -1,5 +1,6 @@
 //! Refuses a second baker that the cluster could not tell from the first, or must not have.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -11,25 +12,28 @@ use status::LEVEL_S;
 use tezos::{Level, PublicKeyHash};
 use tokio::time::{Instant, sleep};
 
-use super::client::Client;
-use crate::local::balancer::{Balancer, get};
+use crate::baker_host::client::Client;
+use crate::baker_host::nodes;
+use crate::baker_host::record::Record;
+use crate::local::http::get;
+use crate::local::stopping::stop_command;
 use crate::local::wallets::{REQUESTS, Signs};
 
 /// Checks the wallets before the load balancer starts, because a baker that runs already would use it. `named` are the keys
 /// of `--key`.
 pub(super) async fn check(
     clients: &[Client<'_>],
-    (roster, balancer): (&Roster, &Balancer),
+    (roster, record): (&Roster, &Record),
     named: &[PublicKeyHash],
 ) -> Result<(), ExitError> {
     for key in roster.keys.iter().filter(|key| key.is_baking()) {
-        let mut users = Vec::from_iter(clients.iter().filter(|it| it.bakes_among(clients) && it.signs(key.key)));
+        let mut users = Vec::from_iter(clients.iter().filter(|it| it.bakes_among(clients) && it.wants(key.key)));
         if users.is_empty() && (named.contains(&key.key) || roster.only_key().is_some()) {
             users.extend(Client::only_baker(clients).ok());
         }
         let mut refusals = Vec::new();
         for client in &users {
-            refusals.extend(refusal(client, key, (roster, balancer)).await.map(|what| (client.is_in_use(), what)));
+            refusals.extend(refusal(client, key, (roster, record)).await.map(|what| (client.is_in_use(), what)));
         }
         // Beside the wallet that bakes, there may be one for votes, or that of an earlier baker.
         if let Some((_, what)) = refusals.iter().find(|(is_in_use, _)| *is_in_use || refusals.len() == users.len()) {
@@ -40,12 +44,11 @@ pub(super) async fn check(
     Ok(())
 }
 
-async fn refusal(client: &Client<'_>, key: &RosterKey, (roster, balancer): (&Roster, &Balancer)) -> Option<String> {
+async fn refusal(client: &Client<'_>, key: &RosterKey, (roster, record): (&Roster, &Record)) -> Option<String> {
     let (hash, dir) = (key.key, client.wallet.0.to_string_lossy());
     let is_second = level_of(client, key).is_none();
     // Without signed requests, a wallet that no baker uses may only vote.
-    let is_same =
-        (client.has_baker() || !key.authorized_keys.is_empty()) && bakes_elsewhere(client, key, balancer).await;
+    let is_same = (client.has_baker() || !key.authorized_keys.is_empty()) && bakes_elsewhere(client, key, record).await;
     if !is_second && !is_same {
         return None;
     }
@@ -64,7 +67,8 @@ async fn refusal(client: &Client<'_>, key: &RosterKey, (roster, balancer): (&Ros
             .iter()
             .filter(|it| (key.authorizes(it.key) || it.name == REQUESTS) && it.signs != Signs::Never);
         let forget = names.map(|it| client.line(["forget", "address", &it.name, "--force"]));
-        let lines = Vec::from_iter(client.stops().into_iter().chain(client.copy().map(|(line, _)| line)).chain(forget));
+        let stops = BTreeSet::from_iter(client.running_bakers().flat_map(stop_command));
+        let lines = Vec::from_iter(stops.into_iter().chain(client.copy().map(|(line, _)| line)).chain(forget));
         format!(
             "Its wallet and {dir} have the same request key, so one is a copy. The two could harm consensus.\n\
              These commands move that key into a directory; keep that if the key has tez.\n\
@@ -86,15 +90,17 @@ fn level_of(client: &Client<'_>, key: &RosterKey) -> Option<Level> {
 }
 
 /// Returns whether such requests come from another wallet.
-async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, balancer: &Balancer) -> bool {
+async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, record: &Record) -> bool {
     let Some(level) = level_of(client, key).filter(|level| key.is_current(*level)) else { return false };
     // Octez stores each level before it asks.
     let asked = client.wallet.asked_up_to(key.key);
     if asked.is_some_and(|own| own < level) {
         return true;
     }
-    let has_never_run =
-        asked.is_none() && key.role != KeyRole::Companion && client.is_in_use() && client.stops().is_empty();
+    let has_never_run = asked.is_none()
+        && key.role != KeyRole::Companion
+        && client.is_in_use()
+        && client.running_bakers().next().is_none();
     if !has_never_run && may_reach_signer(client, key.key).await {
         return false;
     }
@@ -102,7 +108,7 @@ async fn bakes_elsewhere(client: &Client<'_>, key: &RosterKey, balancer: &Balanc
     let (start, left_s) = (Instant::now(), (2 * LEVEL_S).saturating_sub(key.attested_s.unwrap_or(0)));
     while start.elapsed().as_secs() < left_s {
         sleep(Duration::from_millis(500)).await;
-        let keys = balancer.roster().await.map(|it| it.keys).unwrap_or_default();
+        let keys = nodes::best_roster(record).await.map(|it| it.keys).unwrap_or_default();
         if keys.iter().any(|now| now.key == key.key && level_of(client, now) > Some(level)) {
             return true;
         }

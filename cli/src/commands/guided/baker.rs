@@ -27,7 +27,10 @@ pub(super) async fn find_chain(given: Option<&str>) -> Result<Option<OctezNode>,
         return found.map(Some).map_err(|error| ExitError::failed(format!("--octez-node: {error}")));
     }
     let programs = Program::all();
-    let others = programs.iter().filter(|it| it.is_baker).filter_map(|it| it.option(["--endpoint", "-E"]));
+    let others = programs
+        .iter()
+        .filter(|program| program.is_baker && !program.has_own_network())
+        .filter_map(|it| it.option(["--endpoint", "-E"]));
     let others = Vec::from_iter(others.chain(Wallet::all(&programs).iter().filter_map(Wallet::endpoint)));
     for address in ["127.0.0.1".to_owned()].into_iter().chain(others) {
         if let Ok(node) = OctezNode::find(&address).await

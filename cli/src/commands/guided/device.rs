@@ -21,6 +21,7 @@ use crate::commands::check::devices::check_new;
 use crate::local::machine::Machine;
 use crate::local::network::address_towards;
 use crate::local::octez::Program;
+use crate::local::process::Process;
 use crate::local::prompt::{self, remark};
 use crate::local::{runtime, user};
 
@@ -68,10 +69,9 @@ impl Choice {
 
 /// Returns the addresses at which a signer may listen. Other programs are not asked.
 fn candidates(machine: &Machine) -> BTreeSet<SignerAddress> {
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let signers =
-        processes.filter(|it| fs::read_to_string(it.path().join("comm")).is_ok_and(|name| name.contains("sign")));
-    let named = signers.flat_map(|it| Listener::of(it.file_name().to_string_lossy().into_owned()));
+    // We only suggest these addresses, so a promising name is reason enough to try a process.
+    let signers = Process::all().filter(|process| process.name().is_some_and(|name| name.contains("sign")));
+    let named = signers.flat_map(|process| Listener::of(process.0));
     let is_usual = |port| port == SignerAddress::PORT || SignerAddress::USUAL_PORTS.contains(&port);
     let listeners = named.chain(Listener::all().into_iter().filter(|it| is_usual(it.address.port())));
     let sockets = listeners.filter_map(|Listener { address, .. }| match address.ip() {

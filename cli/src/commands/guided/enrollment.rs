@@ -1,4 +1,4 @@
-//! Takes a baker's keys over from its old signer, for `quorate setup` and `quorate key add`.
+//! Takes a baker's keys over from its old signer, for `quorate setup`, `key add` and `key rotate`.
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -8,9 +8,9 @@ use node::admin::KeyReports;
 use node::exit::ExitError;
 use node::octez_node::OctezNode;
 use rules::command::{Edit, OperatorCommand};
-use rules::state::{Chains, KeyRole};
+use rules::state::{Chains, KeyRole, Policy};
 use status::BakerKey;
-use tezos::OperationName;
+use tezos::{OperationName, PublicKey};
 use tokio::time::sleep;
 
 use super::baker::Baker;
@@ -22,8 +22,9 @@ use crate::commands::key::silence::first_level;
 use crate::keys_file;
 use crate::local::machine::Machine;
 use crate::local::octez::Program;
+use crate::local::old_signer::{self, LocalNode, Sighting, stored_keys};
 use crate::local::output::note;
-use crate::local::wallets::Wallet;
+use crate::local::stopping::stop_instruction;
 use crate::local::{prompt, terminal};
 
 const CHAIN_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,6 +34,8 @@ pub(super) struct PendingEnrollment<'a> {
     machine: &'a Machine,
     octez_node: OctezNode,
     baker: Baker,
+    /// The policies that the new keys inherit from.
+    predecessors: Vec<Policy>,
     preflight: Preflight,
     yes: bool,
 }
@@ -47,6 +50,7 @@ impl<'a> PendingEnrollment<'a> {
     ) -> Result<Option<Self>, ExitError> {
         let yes = options.yes;
         let reports = machine.node()?.keys().await?;
+        let predecessors = predecessors(&baker, &reports);
         baker.keys.retain(|key| reports.enrolled(key.hash).is_none());
 
         let mut preflight =
@@ -59,8 +63,26 @@ impl<'a> PendingEnrollment<'a> {
         }
 
         // Ask now, because any later question would add to the baker's downtime.
-        baker.authorized = requests::authorized(machine, &baker, (&options.authorized_key, yes)).await?;
-        Ok(Some(Self { machine, octez_node, baker, preflight, yes }))
+        baker.authorized = requests::authorized(machine, &baker, &predecessors, (&options.authorized_key, yes)).await?;
+        Ok(Some(Self { machine, octez_node, baker, predecessors, preflight, yes }))
+    }
+
+    /// Prepares keys that the chain doesn't list for the baker yet. The caller must store them before it enrolls them.
+    pub(super) async fn of_new_keys(
+        machine: &'a Machine,
+        octez_node: OctezNode,
+        mut baker: Baker,
+        keys: Vec<BakerKey>,
+        authorized: &[Option<PublicKey>],
+        yes: bool,
+    ) -> Result<Self, ExitError> {
+        let predecessors = predecessors(&baker, &machine.node()?.keys().await?);
+        baker.keys = keys;
+        baker.authorized = requests::authorized(machine, &baker, &predecessors, (authorized, yes)).await?;
+
+        let preflight =
+            Preflight::new(&machine.config()?, EntryPoint::Guided, yes)?.with_octez_nodes(slice::from_ref(&octez_node));
+        Ok(Self { machine, octez_node, baker, predecessors, preflight, yes })
     }
 
     pub(super) fn keys(&self) -> &[BakerKey] {
@@ -85,7 +107,7 @@ impl<'a> PendingEnrollment<'a> {
         note(&format!(
             "\n{introduction}Now stop your baker, then the old signer for good.{}\n\
              Waiting until the chain shows no signature for a minute...",
-            self.stop_instructions()
+            self.stop_instructions().await?
         ));
         while self.preflight.signature_to_wait_for(&self.baker.hashes()).await?.is_some() {
             sleep(CHAIN_POLL_INTERVAL).await;
@@ -131,6 +153,14 @@ impl<'a> PendingEnrollment<'a> {
         if can_sign_operations {
             policy.operations = Some([OperationName::FailingNoop].into());
         }
+        // The roles must match, so that a manager key's right to move funds never passes to a consensus key.
+        if let Some(predecessor) = self.predecessors.iter().find(|predecessor| predecessor.role == key.role) {
+            policy.kinds = Some(predecessor.kinds.clone());
+            if can_sign_operations {
+                policy.operations = Some(predecessor.operations.clone());
+                policy.ballots = Some(predecessor.ballots.clone());
+            }
+        }
         if !self.baker.authorized.is_empty() {
             policy.authorized_keys = Some(self.baker.authorized.clone());
         }
@@ -149,23 +179,28 @@ impl<'a> PendingEnrollment<'a> {
     }
 
     /// Lists the commands that stop the local programs that use these keys, bakers first.
-    fn stop_instructions(&self) -> String {
+    async fn stop_instructions(&self) -> Result<String, ExitError> {
         let keys = self.baker.hashes();
-        let own_signers = self.machine.signers();
+        let programs = Program::all();
+        let node = LocalNode::running(&self.machine.config()?, &self.machine.node()?.keys().await?);
 
-        let mut commands = BTreeSet::new();
-        for program in Program::all() {
-            let aliases = program.wallet.clone().and_then(|dir| Wallet(dir).aliases()).unwrap_or_default();
-            let has_key = aliases.iter().any(|alias| keys.contains(&alias.key));
-            let is_active = program.pid.is_some() || program.is_enabled;
-            if has_key && is_active && !program.is_one_of(&own_signers) {
-                commands.insert((!program.is_baker, program.stop()));
-            }
-        }
+        let has_key = |baker: &&Program| stored_keys(baker).iter().flatten().any(|key| keys.contains(key));
+        let bakers =
+            programs.iter().filter(|program| program.is_baker && (program.pid.is_some() || program.is_enabled));
+        let mut signers = old_signer::search(&programs, &[], &keys, &node).await;
+        signers.retain(|sighting| !matches!(sighting, Sighting::Opaque(_)));
 
-        if commands.is_empty() {
-            return " This shows how, on their machine:\n    quorate connect --show".to_owned();
+        let users = bakers.filter(has_key).chain(signers.iter().filter_map(Sighting::program));
+        let steps = BTreeSet::from_iter(users.map(|program| (!program.is_baker, stop_instruction(program))));
+        if steps.is_empty() {
+            return Ok(" This shows how, on their machine:\n    quorate connect --show".to_owned());
         }
-        commands.iter().map(|(_, command)| format!("\n    {}", command.text())).collect()
+        Ok(steps.into_iter().map(|(_, step)| step).collect())
     }
+}
+
+/// Returns the policies of the baker's enabled keys, starting with the active consensus key.
+fn predecessors(baker: &Baker, reports: &KeyReports) -> Vec<Policy> {
+    let enrolled = baker.keys.iter().filter_map(|key| reports.enrolled(key.hash));
+    enrolled.filter(|key| key.enabled).map(|key| key.policy.clone()).collect()
 }

@@ -10,8 +10,8 @@ use status::Status;
 use tokio::time::{Instant, sleep};
 
 use super::keys;
-use super::next_steps::{no_quorum, show_baker, show_health, show_status};
-use crate::commands::cluster::change::check_responding;
+use super::next_steps::{no_quorum, show_health, show_status};
+use crate::commands::cluster::change::{check_responding, confirm_stranding};
 use crate::local::machine::{Machine, PAUSE};
 use crate::local::output::{self, note};
 use crate::local::prompt::{self, number};
@@ -58,7 +58,7 @@ impl Invite {
         let before = machine.status().await?.facts.nodes;
         let Some(done) = self.invite(machine, "invite").await? else {
             show_status(machine, &machine.node()?.status().await?)?;
-            return show_baker(machine, "When the new node has joined,", "");
+            return show_update(machine, "each new node");
         };
         let failures = done.finished.unwrap_or_default();
         if failures.is_empty() {
@@ -115,6 +115,7 @@ impl Invite {
         if prompt::is_script() && !self.yes {
             return Err(prompt::missing("--yes"));
         }
+        confirm_stranding(status, &replaces, self.yes)?;
         let confirmed = Some(keys::enabled(machine).await?.0).filter(|_| self.yes);
         if let Some(same) = open.filter(|open| open.replaces == replaces && open.confirmed == confirmed) {
             return Ok(same);
@@ -263,10 +264,13 @@ async fn confirm(machine: &Machine, status: &Status, seen: Invitation, command: 
 /// Says how the load balancer learns new addresses.
 pub(super) fn show_update(machine: &Machine, addresses: &str) -> Result<(), ExitError> {
     let config = machine.config()?;
-    note(&format!("\nThe load balancer of your baker does not know {addresses}."));
     note(&match config.signer.tls {
-        None => format!("On its machine, run:\n\n    {}", config.connect_command()),
-        Some(_) => "Change its configuration.".to_owned(),
+        None => format!(
+            "\nYour baker's load balancer should pick up {addresses} within a minute.\n\
+             If `quorate check` on the baker host says otherwise, run there:\n\n    {}",
+            config.connect_command()
+        ),
+        Some(_) => format!("\nAdd {addresses} to the configuration of your baker's load balancer."),
     });
     Ok(())
 }

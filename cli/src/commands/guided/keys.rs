@@ -42,14 +42,7 @@ pub(in crate::commands) struct Add {
 
 impl Add {
     pub(in crate::commands) async fn run(&self, machine: &Machine) -> Result<(), ExitError> {
-        let status = machine.node()?.status().await?;
-        if status.me.is_none() {
-            return Err(ExitError::failed("this node is in no cluster. `quorate check` says what to do."));
-        }
-        if status.keys.is_empty() && !recovery_files::pending(machine).is_empty() {
-            return Err(ExitError::failed("a recovery is not complete. To continue it, run: quorate recover"));
-        }
-
+        require_cluster(machine).await?;
         let chain = self.chain(machine).await?;
         let baker = Baker::ask(&chain, self.baker, machine.config()?.baker).await?;
         let Some(mut enrollment) = PendingEnrollment::prepare(machine, self, chain, baker).await? else {
@@ -68,12 +61,27 @@ impl Add {
         sent
     }
 
-    /// Returns the octez-node of the option or of `node.toml`, or finds one, or asks.
     pub(super) async fn chain(&self, machine: &Machine) -> Result<OctezNode, ExitError> {
-        match (self.octez_node.as_deref(), machine.config()?.octez_node) {
-            (None, Some(node)) => Ok(node),
-            (given, _) => baker::chain(baker::find_chain(given).await?).await,
-        }
+        octez_node(machine, self.octez_node.as_deref()).await
+    }
+}
+
+pub(super) async fn require_cluster(machine: &Machine) -> Result<(), ExitError> {
+    let status = machine.node()?.status().await?;
+    if status.me.is_none() {
+        return Err(ExitError::failed("this node is in no cluster. `quorate check` says what to do."));
+    }
+    if status.keys.is_empty() && !recovery_files::pending(machine).is_empty() {
+        return Err(ExitError::failed("a recovery is not complete. To continue it, run: quorate recover"));
+    }
+    Ok(())
+}
+
+/// Returns the octez-node of the option or of `node.toml`, or finds one, or asks.
+pub(super) async fn octez_node(machine: &Machine, given: Option<&str>) -> Result<OctezNode, ExitError> {
+    match (given, machine.config()?.octez_node) {
+        (None, Some(node)) => Ok(node),
+        (given, _) => baker::chain(baker::find_chain(given).await?).await,
     }
 }
 

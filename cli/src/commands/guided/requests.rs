@@ -1,6 +1,7 @@
 //! Finds the keys that must sign the requests of a baker, or asks for one.
 
 use node::exit::ExitError;
+use rules::state::Policy;
 use tezos::PublicKey;
 
 use super::baker::Baker;
@@ -23,6 +24,7 @@ fn of_wallet(wallet: &Wallet) -> Option<Box<[PublicKey]>> {
 pub(super) async fn authorized(
     machine: &Machine,
     baker: &Baker,
+    predecessors: &[Policy],
     (given, yes): (&[Option<PublicKey>], bool),
 ) -> Result<Vec<PublicKey>, ExitError> {
     let may_ask = prompt::is_attended(yes);
@@ -39,7 +41,11 @@ pub(super) async fn authorized(
         if may_ask && keys.is_empty() && policies.peek().is_none() {
             keys.extend(ask(baker).await?);
         }
-        keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys));
+        match predecessors.iter().find(|policy| !policy.authorized_keys.is_empty()) {
+            // The cluster's other keys may belong to other bakers.
+            Some(predecessor) => keys.extend_from_slice(&predecessor.authorized_keys),
+            None => keys.extend(policies.flat_map(|policy| policy.policy.authorized_keys)),
+        }
         keys.sort_by_key(PublicKey::hash);
         keys.dedup();
     }

@@ -172,6 +172,10 @@ async fn is_loaded(machine: &Machine, key: PublicKeyHash) -> Result<bool, ExitEr
 
 fn import(machine: &Machine, secret: &SecretKey) -> Result<(), ExitError> {
     remark("This is the right one.");
+    store_key(machine, secret)
+}
+
+pub(super) fn store_key(machine: &Machine, secret: &SecretKey) -> Result<(), ExitError> {
     // A secret key has no plain text here. The empty password is always tried.
     let text = Zeroizing::new(secret.encrypt(b"").map_err(ExitError::io)?.to_string());
     run_with(&mut machine.quorate("key import"), text.as_bytes()).map(drop)

@@ -116,6 +116,21 @@ impl SecretInput {
         }
     }
 
+    /// Returns the key with this name in a `secret_keys` file, if there is one.
+    pub(in crate::commands) fn named(
+        text: &str,
+        name: &str,
+        password_file: Option<&Path>,
+    ) -> Result<Option<SecretKey>, ExitError> {
+        if !secret_text::names(text).contains(&name.into()) {
+            return Ok(None);
+        }
+        output::note(&format!("Reading the {name} key."));
+        let input = Self::of(None, Some(name.to_owned()), password_file.map(Path::to_owned));
+        input.passwords.open()?;
+        input.key_in(text, None).map(Some)
+    }
+
     /// Finds one key in a text that may have several. With its `name`, no password of another one is asked for.
     /// `next` ends the error for a wrong key.
     pub(in crate::commands) fn find(

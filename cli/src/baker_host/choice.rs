@@ -1,0 +1,145 @@
+//! Decides which load balancer serves the cluster that `quorate connect` was given.
+//!
+//! **Invariant:** a load balancer is never taken from a running cluster that signs for a key or chain that the new one doesn't.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use node::facts::Roster;
+use rules::names::Address;
+use tezos::{ChainId, PublicKeyHash};
+
+/// What is known about a cluster. Empty sets mean "unknown".
+#[derive(Clone, Default)]
+pub(crate) struct Profile {
+    pub(crate) id: Option<String>,
+    pub(crate) addresses: BTreeSet<Address>,
+    pub(crate) keys: BTreeSet<PublicKeyHash>,
+    pub(crate) chains: BTreeSet<ChainId>,
+}
+
+/// An existing load balancer.
+pub(crate) struct Candidate {
+    pub(crate) cluster: Profile,
+    pub(crate) listen: SocketAddr,
+    /// Whether its cluster can still sign, on nodes other than the new cluster's.
+    pub(crate) is_running: bool,
+}
+
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) enum Choice {
+    /// Update the candidate with this index.
+    Update(usize),
+    /// The same, but the operator must confirm it because the cluster looks different.
+    Replace(usize),
+    Create,
+}
+
+/// `listen` is the value of `--listen`.
+pub(crate) fn choose(candidates: &[Candidate], new: &Profile, listen: Option<SocketAddr>) -> Choice {
+    let ranked = candidates.iter().enumerate().filter_map(|(index, old)| Some((old.kinship(new, listen)?, index, old)));
+    let Some((_, index, old)) = ranked.min_by_key(|(kinship, index, _)| (*kinship, *index)) else {
+        return Choice::Create;
+    };
+
+    let addresses = &old.cluster.addresses;
+    let loses_keys = old.cluster.has_other_keys(new) && !addresses.is_subset(&new.addresses);
+    if addresses.is_disjoint(&new.addresses) || loses_keys { Choice::Replace(index) } else { Choice::Update(index) }
+}
+
+/// Why a new cluster might take over a load balancer, strongest reason first.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+enum Kinship {
+    SameCluster,
+    Requested,
+    SameMachines,
+    SameKeys,
+    NothingKnown,
+}
+
+impl Candidate {
+    fn kinship(&self, new: &Profile, listen: Option<SocketAddr>) -> Option<Kinship> {
+        let old = &self.cluster;
+        if old.id.is_some() && old.id == new.id {
+            return Some(Kinship::SameCluster);
+        }
+        if self.is_running && (old.has_other_chains(new) || !old.keys.is_subset(&new.keys)) {
+            return None;
+        }
+        if listen == Some(self.listen) {
+            return Some(Kinship::Requested);
+        }
+        if !old.addresses.is_disjoint(&new.addresses) {
+            return Some(Kinship::SameMachines);
+        }
+        if listen.is_some() || old.has_other_chains(new) || old.has_other_keys(new) {
+            return None;
+        }
+        Some(if old.keys.is_empty() { Kinship::NothingKnown } else { Kinship::SameKeys })
+    }
+}
+
+impl Profile {
+    pub(crate) fn of(roster: &Roster) -> Self {
+        let chains: Option<Vec<_>> = roster.keys.iter().map(|key| key.chains.clone()).collect();
+        Self {
+            id: roster.cluster_id.clone(),
+            addresses: roster.nodes.iter().map(|node| node.signer.clone()).collect(),
+            keys: roster.keys.iter().map(|key| key.key).collect(),
+            chains: chains.into_iter().flatten().flatten().collect(),
+        }
+    }
+
+    pub(crate) fn has_other_keys(&self, new: &Self) -> bool {
+        !self.keys.is_empty() && self.keys.is_disjoint(&new.keys)
+    }
+
+    pub(super) fn has_other_chains(&self, new: &Self) -> bool {
+        !self.chains.is_empty() && !new.chains.is_empty() && self.chains.is_disjoint(&new.chains)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Choice::{Create, Replace, Update};
+    use super::*;
+
+    const KEY: &str = "tz1KqTpEZ7Yob7QbPE4Hy4Wo8fHG8LhKxZSx";
+    const OTHER_KEY: &str = "tz1gjaF81ZRRvdzjobyfVNsAeSC6PScjfQwN";
+    const MAINNET: &str = "NetXdQprcVkpaWU";
+    const TESTNET: &str = "NetXvNVUNbWHxGt";
+
+    fn cluster(id: &str, hosts: &[u8], key: &str, chain: &str) -> Profile {
+        Profile {
+            id: Some(id.to_owned()),
+            addresses: hosts.iter().map(|host| format!("10.0.0.{host}:6732").parse().unwrap()).collect(),
+            keys: [key.parse().unwrap()].into(),
+            chains: [chain.parse().unwrap()].into(),
+        }
+    }
+
+    #[test]
+    fn only_the_same_cluster_or_its_successor_takes_over_a_load_balancer() {
+        let listen = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
+
+        // The new cluster, `--listen`, and the choices while the old cluster is running and while it is down.
+        for (case, new, port, expected) in [
+            ("a node was replaced", cluster("a", &[1, 2, 4], KEY, MAINNET), None, [Update(0), Update(0)]),
+            ("all nodes moved", cluster("a", &[4, 5, 6], KEY, MAINNET), None, [Replace(0), Replace(0)]),
+            ("recovery on a survivor", cluster("b", &[1], KEY, MAINNET), None, [Update(0), Update(0)]),
+            ("recovery from a backup", cluster("b", &[4], KEY, MAINNET), None, [Replace(0), Replace(0)]),
+            ("another baker", cluster("b", &[4], OTHER_KEY, MAINNET), None, [Create, Create]),
+            ("the same key on a testnet", cluster("b", &[4], KEY, TESTNET), None, [Create, Create]),
+            ("a reused machine", cluster("b", &[3], OTHER_KEY, TESTNET), None, [Create, Replace(0)]),
+            ("the old port", cluster("b", &[4], OTHER_KEY, TESTNET), Some(6732), [Create, Replace(0)]),
+            ("a new port", cluster("b", &[4], KEY, MAINNET), Some(6733), [Create, Create]),
+        ] {
+            let choices = [true, false].map(|is_running| {
+                let old =
+                    Candidate { cluster: cluster("a", &[1, 2, 3], KEY, MAINNET), listen: listen(6732), is_running };
+                choose(&[old], &new, port.map(listen))
+            });
+            assert_eq!(choices, expected, "{case}");
+        }
+    }
+}

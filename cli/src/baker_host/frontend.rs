@@ -1,0 +1,70 @@
+//! The addresses at which wallets reach a load balancer.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+
+use rules::names::Address;
+use tezos::PublicKeyHash;
+
+use crate::local::network::{is_own, private_addresses};
+use crate::local::wallets::{Alias, Signs};
+
+/// The default address, which is also octez-signer's.
+pub(crate) const USUAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6732);
+
+/// What Podman and Docker call the host. These names resolve only inside a container.
+const HOST_NAMES: [&str; 2] = ["host.containers.internal", "host.docker.internal"];
+
+pub(crate) struct Frontend {
+    /// The URL for programs on this host.
+    pub(crate) url: String,
+    binds: Vec<SocketAddr>,
+}
+
+impl Frontend {
+    /// Describes a load balancer that we know only by its URL.
+    pub(crate) fn at(url: &str) -> Self {
+        Self { url: url.to_owned(), binds: Vec::new() }
+    }
+
+    pub(super) fn bound_to(primary: SocketAddr, binds: Vec<SocketAddr>) -> Self {
+        let ip = if primary.ip().is_unspecified() { USUAL.ip() } else { primary.ip() };
+        Self { url: format!("http://{}", SocketAddr::new(ip, primary.port())), binds }
+    }
+
+    /// Returns a URL that also works in a container with its own network.
+    pub(crate) fn external_url(&self) -> Option<String> {
+        let mut address = *self.binds.iter().find(|bind| !bind.ip().is_loopback())?;
+        if address.ip().is_unspecified() {
+            address.set_ip(private_addresses().into_iter().find(IpAddr::is_ipv4)?);
+        }
+        Some(format!("http://{address}"))
+    }
+
+    /// Returns whether a wallet entry requests its own key from this load balancer.
+    pub(crate) fn serves(&self, alias: &Alias) -> bool {
+        self.key_requested_by(alias) == Some(alias.key)
+    }
+
+    pub(crate) fn key_requested_by(&self, alias: &Alias) -> Option<PublicKeyHash> {
+        let Signs::At(locator) = &alias.signs else { return None };
+        let (base, key) = locator.rsplit_once('/')?;
+        key.parse().ok().filter(|_| base == self.url || self.listens_at(base))
+    }
+
+    fn listens_at(&self, url: &str) -> bool {
+        let Some(address) = url.strip_prefix("http://").and_then(|rest| rest.parse::<Address>().ok()) else {
+            return false;
+        };
+
+        if !self.binds.iter().any(|bind| bind.port() == address.port()) {
+            return false;
+        }
+        HOST_NAMES.contains(&address.host())
+            || address.to_socket_addrs().is_ok_and(|mut targets| targets.any(|target| self.accepts(target)))
+    }
+
+    pub(crate) fn accepts(&self, target: SocketAddr) -> bool {
+        let is_wildcard = |bind: &SocketAddr| bind.ip().is_unspecified() && bind.port() == target.port();
+        self.binds.contains(&target) || self.binds.iter().any(is_wildcard) && is_own(target.ip())
+    }
+}

@@ -1,0 +1,153 @@
+//! Reads and edits the text of an HAProxy configuration, preserving the operator's changes.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use node::facts::{Roster, Server};
+use node::ops::load_balancers;
+
+use super::record::Node;
+use crate::local::http::NODE_HEADER;
+
+/// Version 0.7.0 recognizes its own file by `MARK`, so the title must keep it.
+const TITLE: &str = "Written by `quorate connect`, which keeps the `server` lines up to date. You may change the rest.";
+const MARK: &str = "`quorate connect`, ";
+
+#[derive(Clone, Eq, PartialEq)]
+pub(crate) struct HaproxyConfig(String);
+
+impl HaproxyConfig {
+    pub(super) fn new(roster: &Roster, listen: SocketAddr) -> Self {
+        Self(load_balancers::haproxy(TITLE, roster)).with_listen(listen)
+    }
+
+    /// Returns `None` for a file that `quorate connect` didn't write.
+    pub(super) fn recognize(text: String) -> Option<Self> {
+        (text.contains(NODE_HEADER) && text.contains(MARK)).then_some(Self(text))
+    }
+
+    pub(super) fn text(&self) -> &str {
+        &self.0
+    }
+
+    pub(super) fn without(&self, setting: &str) -> Self {
+        Self(self.0.replace(&format!("    {setting}\n"), ""))
+    }
+
+    /// Returns the addresses of the frontends that lead to the cluster.
+    pub(super) fn binds(&self) -> Vec<SocketAddr> {
+        self.bind_lines().into_iter().flat_map(|(_, addresses)| addresses.split(',')).filter_map(parse_bind).collect()
+    }
+
+    /// Replaces the first of these addresses.
+    pub(super) fn with_listen(&self, listen: SocketAddr) -> Self {
+        let mut lines = Vec::from_iter(self.0.lines().map(|line| format!("{line}\n")));
+        if let Some((index, old)) = self.bind_lines().first()
+            && let Some(line) = lines.get_mut(*index)
+        {
+            *line = line.replacen(old.split(',').next().unwrap_or_default(), &listen.to_string(), 1);
+        }
+        Self(lines.concat())
+    }
+
+    /// Returns the nodes in the order in which HAProxy prefers them.
+    pub(crate) fn servers(&self) -> Vec<Node> {
+        let parse = |setting: &Setting<'_>| {
+            let ["server", name, signer, options @ ..] = setting.words.as_slice() else { return None };
+            let ops_port = options.iter().skip_while(|word| **word != "port").nth(1)?.parse().ok()?;
+            Some(Node { name: name.parse().ok()?, signer: signer.parse().ok()?, ops_port, fingerprint: None })
+        };
+        self.settings().iter().filter(|setting| setting.section == "backend quorate").filter_map(parse).collect()
+    }
+
+    pub(crate) fn with_servers(&self, nodes: &[Node]) -> Self {
+        if self.servers() == nodes {
+            return self.clone();
+        }
+        let server = |Node { name, signer, ops_port, fingerprint }| Server {
+            name,
+            signer,
+            ops_port,
+            fingerprint,
+            answers: true,
+        };
+        Self(load_balancers::with_servers(&self.0, &Vec::from_iter(nodes.iter().cloned().map(server))))
+    }
+
+    fn bind_lines(&self) -> Vec<(usize, &str)> {
+        let settings = self.settings();
+        let routes =
+            settings.iter().filter(|line| matches!(*line.words, ["default_backend" | "use_backend", "quorate", ..]));
+        let frontends = Vec::from_iter(routes.map(|route| route.section));
+
+        let mut lines = Vec::new();
+        for (index, setting) in settings.iter().enumerate() {
+            if let ["bind", addresses, ..] = *setting.words
+                && frontends.contains(&setting.section)
+            {
+                lines.push((index, addresses));
+            }
+        }
+        lines
+    }
+
+    /// Returns one entry for each line of the file.
+    fn settings(&self) -> Vec<Setting<'_>> {
+        let mut section = "";
+        let mut settings = Vec::new();
+        for line in self.0.lines() {
+            let words = Vec::from_iter(line.split_whitespace());
+            if matches!(*words, ["frontend" | "backend" | "listen" | "defaults" | "peers" | "ring", ..]) {
+                section = line.trim();
+            }
+            settings.push(Setting { section, words });
+        }
+        settings
+    }
+}
+
+struct Setting<'a> {
+    section: &'a str,
+    words: Vec<&'a str>,
+}
+
+fn parse_bind(text: &str) -> Option<SocketAddr> {
+    let (host, port) = text.trim_start_matches("ipv4@").trim_start_matches("ipv6@").rsplit_once(':')?;
+    let ip = match host {
+        "" | "*" => Ipv4Addr::UNSPECIFIED.into(),
+        "localhost" => Ipv4Addr::LOCALHOST.into(),
+        _ => host.trim_matches(['[', ']']).parse().ok()?,
+    };
+    Some(SocketAddr::new(ip, port.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn edited(bind: &str) -> HaproxyConfig {
+        HaproxyConfig(format!(
+            "frontend stats\n    bind 127.0.0.1:8404\nfrontend baker\n    bind {bind}\n    default_backend quorate\n\
+             backend quorate\n    server n1 10.0.0.1:6732 backup check port 7201\nbackend mine\n    server a b:1 check port 2\n"
+        ))
+    }
+
+    #[test]
+    fn only_our_frontend_provides_the_listen_address() {
+        for (bind, expected) in [
+            ("*:6740", &["0.0.0.0:6740"][..]),
+            (":::6740 v4v6", &["[::]:6740"]),
+            ("localhost:1,172.17.0.1:2", &["127.0.0.1:1", "172.17.0.1:2"]),
+            ("/run/baker.sock", &[]),
+        ] {
+            assert_eq!(Vec::from_iter(edited(bind).binds().iter().map(ToString::to_string)), expected);
+        }
+        assert_eq!(edited("*:1").with_listen("10.0.0.9:2".parse().unwrap()).0, edited("10.0.0.9:2").0);
+    }
+
+    #[test]
+    fn edited_server_lines_survive_while_the_nodes_are_unchanged() {
+        let config = edited("*:1");
+        assert_eq!(config.servers().len(), 1);
+        assert_eq!(config.with_servers(&config.servers()).0, config.0);
+    }
+}

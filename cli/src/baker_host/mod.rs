@@ -1,0 +1,15 @@
+//! The baker host's side of a cluster: its load balancer, its wallets, and what it remembers about both.
+//!
+//! `choice`, `trust` and `evidence` each own one decision, and perform no I/O.
+
+pub(crate) mod choice;
+pub(crate) mod client;
+pub(crate) mod connection;
+pub(crate) mod evidence;
+pub(crate) mod frontend;
+pub(crate) mod haproxy_config;
+pub(crate) mod nodes;
+pub(crate) mod record;
+pub(crate) mod services;
+pub(crate) mod survey;
+pub(crate) mod trust;

@@ -1,0 +1,168 @@
+//! The requests that a baker host sends directly to the nodes.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use node::exit::ExitError;
+use node::facts::{HostReport, Roster, SignedMembership};
+use node::input::foreign;
+use node::peers::resolver::Resolver;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use super::record::{Node, Record};
+use super::trust::{NodeList, Response, Responses};
+use crate::local::http::get;
+
+/// How long a node may take to respond, not counting DNS.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Asks a node for its cluster. The error is `None` if the node doesn't respond at all.
+pub(crate) async fn roster(ops: &str) -> Result<Roster, Option<&'static str>> {
+    let got = get(&format!("http://{ops}/nodes"), None).await.map_err(|_unreachable| None)?;
+    match foreign::<Roster>(got.body.as_bytes()) {
+        Ok(roster) if roster.nodes.is_empty() => Err(Some("is in no cluster yet. Finish `quorate setup` there")),
+        Ok(roster) if roster.https => Err(Some("takes requests over HTTPS. Connect your baker as by-hand.md says")),
+        Ok(roster) => Ok(roster),
+        Err(_) => {
+            Err(Some("is no node of this version of Quorate. Copy the line again, or install this version there"))
+        }
+    }
+}
+
+/// Asks all recorded nodes, and returns the most credible answer. A node that was replaced while it was cut off still
+/// reports the old list, and its address may even belong to another cluster by now.
+pub(crate) async fn best_roster(record: &Record) -> Option<Roster> {
+    let responses = join_all(record.nodes.iter().map(async |node| roster(&node.ops()).await.ok())).await;
+    let rosters = Vec::from_iter(responses.into_iter().flatten());
+
+    let addresses = |roster: &Roster| BTreeSet::from_iter(roster.nodes.iter().map(|node| node.signer.clone()));
+    let credibility = |roster: &&Roster| {
+        let agreeing = rosters.iter().filter(|other| addresses(other) == addresses(roster)).count();
+        (has_quorum(roster), roster.cluster_id == record.cluster_id, agreeing, responding(roster))
+    };
+    rosters.iter().max_by_key(credibility).cloned()
+}
+
+pub(crate) fn has_quorum(roster: &Roster) -> bool {
+    responding(roster) > roster.nodes.len() / 2
+}
+
+fn responding(roster: &Roster) -> usize {
+    roster.nodes.iter().filter(|node| node.answers).count()
+}
+
+/// The nodes' reports to this host.
+#[derive(Default)]
+pub(crate) struct HostReports {
+    pub(crate) reports: Vec<HostReport>,
+    /// Whether a node runs version 0.7.0, which has no such report.
+    pub(crate) has_old_nodes: bool,
+}
+
+pub(crate) async fn host_reports(nodes: &[Node]) -> HostReports {
+    let ask = async |node: &Node| get(&format!("http://{}/baker-host", node.ops()), None).await;
+
+    let mut all = HostReports::default();
+    for got in join_all(nodes.iter().map(ask)).await.into_iter().flatten() {
+        all.has_old_nodes |= got.status == 404;
+        all.reports.extend(foreign::<HostReport>(got.body.as_bytes()).ok());
+    }
+    all
+}
+
+/// Requests a freshly signed node list from every trusted node.
+pub(crate) async fn signed_lists(record: &Record) -> Result<Responses, ExitError> {
+    let mut nonce = [0; 32];
+    getrandom::fill(&mut nonce).map_err(ExitError::io)?;
+    let ask = async |ops: String| {
+        let response = signed_list(&ops, &nonce).await;
+        (ops, response)
+    };
+
+    let mut responses = Responses::default();
+    responses.0.extend(join_all(record.nodes.iter().map(|node| ask(node.ops()))).await);
+    let leads = responses.leads(record);
+    responses.0.extend(join_all(leads.into_iter().map(ask)).await);
+    Ok(responses)
+}
+
+async fn signed_list(ops: &str, nonce: &[u8; 32]) -> Response {
+    let Ok(got) = get(&format!("http://{ops}/membership?nonce={}", hex::encode(nonce)), None).await else {
+        return Response::Unreachable;
+    };
+    if got.status == 404 {
+        return Response::Unsupported;
+    }
+
+    let signed = serde_json::from_str::<SignedMembership>(&got.body).ok();
+    let Some((signer, membership)) = signed.and_then(|signed| signed.verify(nonce)) else {
+        return Response::Invalid;
+    };
+    let nodes = membership.nodes.iter().map(Node::from).collect();
+    Response::Signed(signer, NodeList { cluster_id: membership.cluster_id, nodes })
+}
+
+/// Returns the round-trip time to a node, or its unreachable ports.
+pub(crate) async fn try_ports(node: &Node) -> Result<Duration, Vec<u16>> {
+    // Resolve the name first, so that slow DNS isn't mistaken for a firewall or for network latency.
+    let addresses = resolve(&node.signer).await;
+
+    let start = Instant::now();
+    let if_closed = async |port| {
+        let addresses = Vec::from_iter(addresses.iter().map(|address| SocketAddr::new(address.ip(), port)));
+        (!accepts(&addresses).await).then_some(port)
+    };
+    let closed =
+        Vec::from_iter(join_all([node.signer.port(), node.ops_port].map(if_closed)).await.into_iter().flatten());
+    if closed.is_empty() { Ok(start.elapsed()) } else { Err(closed) }
+}
+
+/// Sorts the nodes for HAProxy, which sends all requests to the first one that is ready.
+pub(crate) async fn nearest_first(nodes: Vec<Node>) -> Vec<Node> {
+    let round_trips = join_all(nodes.iter().map(try_ports)).await;
+    let mut measured = Vec::from_iter(nodes.into_iter().zip(round_trips));
+
+    // Small differences are noise.
+    measured.sort_by_key(|(_, round_trip)| round_trip.as_ref().map_or(u128::MAX, |time| time.as_millis() / 20));
+    measured.into_iter().map(|(node, _)| node).collect()
+}
+
+/// Returns the `server` entry for a node, given the `current` entries.
+///
+/// We resolve names ourselves, because HAProxy's resolver ignores `/etc/hosts` and search domains.
+pub(crate) async fn server_for(node: &Node, current: &[Node]) -> Node {
+    let entry = |signer| Node { signer, fingerprint: None, ..node.clone() };
+    let last_known = current.iter().find(|server| server.name == node.name).map(|server| &server.signer);
+    let last_ip = last_known.and_then(|address| address.ip());
+
+    let mut addresses = resolve(&node.signer).await;
+    addresses.sort_by_key(|address| (Some(address.ip()) != last_ip, address.is_ipv6(), *address));
+    if addresses.len() > 1 {
+        for address in &addresses {
+            if accepts(&[*address]).await {
+                return entry((*address).into());
+            }
+        }
+    }
+    entry(addresses.first().map_or_else(|| last_known.unwrap_or(&node.signer).clone(), |address| (*address).into()))
+}
+
+/// Returns whether a plain DNS query, such as HAProxy's, resolves a node's name to the address of its `server` entry.
+pub(crate) async fn is_in_dns(node: &Node, server: &Node) -> bool {
+    // The trailing dot turns off search domains, and keeps entries in `/etc/hosts` from matching.
+    let absolute = format!("{}.:{}", node.signer.host().trim_end_matches('.'), node.signer.port());
+    node.signer.ip().is_none()
+        && resolve(&absolute).await.iter().any(|address| Some(address.ip()) == server.signer.ip())
+}
+
+async fn resolve(address: &str) -> Vec<SocketAddr> {
+    let Ok(resolver) = Resolver::shared(address) else { return Vec::new() };
+    resolver.resolve().await.unwrap_or_default()
+}
+
+async fn accepts(addresses: &[SocketAddr]) -> bool {
+    matches!(timeout(PATIENCE, TcpStream::connect(addresses)).await, Ok(Ok(_)))
+}

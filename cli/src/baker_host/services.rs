@@ -1,0 +1,107 @@
+//! Runs HAProxy and the follower, as systemd units where possible.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use node::exit::ExitError;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::connection::{Slot, write};
+use crate::local::machine::{Machine, run, systemctl};
+use crate::local::process::Process;
+use crate::local::systemd::has_systemd;
+
+pub(crate) const HAPROXY: &str = "/usr/sbin/haproxy";
+pub(crate) const FOLLOWER_UNIT: &str = "quorate-follow.service";
+const FOLLOWER_PID_FILE: &str = "follow.pid";
+
+pub(crate) fn uses_systemd(machine: &Machine) -> bool {
+    machine.is_installed() && has_systemd()
+}
+
+pub(super) fn validate(config: &Path) -> Result<(), ExitError> {
+    run(Command::new(HAPROXY).args(["-c", "-f"]).arg(config)).map(drop).map_err(|error| {
+        ExitError::failed(format!("HAProxy refuses {}, so nothing was changed:\n{error}", config.display()))
+    })
+}
+
+/// Starts a load balancer, or reloads it if it is running.
+pub(crate) fn start_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitError> {
+    let config = slot.haproxy_file("cfg");
+    validate(&config)?;
+    if !uses_systemd(machine) {
+        return start_daemon(slot);
+    }
+
+    let unit = slot.unit_name();
+    if !unit_file(&unit).exists() {
+        let template = include_str!("../../../deploy/haproxy.service");
+        write(&unit_file(&unit), &template.replace("/etc/quorate/haproxy.cfg", &config.to_string_lossy()))?;
+    }
+    enable(&unit, "reload-or-restart")
+}
+
+/// Applies a new configuration. A unit that the operator has stopped stays stopped.
+pub(crate) fn reload_haproxy(machine: &Machine, slot: &Slot) -> Result<(), ExitError> {
+    if uses_systemd(machine) {
+        return systemctl(&format!("try-reload-or-restart {}", slot.unit_name())).map(drop);
+    }
+    start_daemon(slot)
+}
+
+fn start_daemon(slot: &Slot) -> Result<(), ExitError> {
+    let config = slot.haproxy_file("cfg");
+    let pid_file = slot.haproxy_file("pid");
+
+    // Without `-n`, HAProxy allocates memory for as many connections as it can open files.
+    let mut haproxy = Command::new(HAPROXY);
+    haproxy.args(["-W", "-D", "-n", "1000", "-f"]).arg(&config).arg("-p").arg(&pid_file);
+
+    if let Some(running) = Process::from_pid_file(&pid_file, &pid_file.to_string_lossy()) {
+        // A master process hands its listening sockets to the new worker, so that no connection is lost.
+        if running.words().iter().any(|word| word == "-W")
+            && let Some(master) = running.0.try_into().ok().and_then(Pid::from_raw)
+        {
+            return kill_process(master, Signal::USR2).map_err(ExitError::io);
+        }
+        // Version 0.7.0 started HAProxy without one.
+        haproxy.args(["-sf", &running.0.to_string()]);
+    }
+
+    if !haproxy.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
+        return Err(ExitError::failed(format!("HAProxy does not start; try `{HAPROXY} -f {}`", config.display())));
+    }
+    Ok(())
+}
+
+/// Installs and restarts the follower's unit, unless the operator has masked it.
+pub(crate) fn start_follower() -> Result<(), ExitError> {
+    let path = unit_file(FOLLOWER_UNIT);
+    if path.is_symlink() {
+        return Ok(());
+    }
+
+    let program = std::env::current_exe().map_err(ExitError::io)?;
+    let template = include_str!("../../../deploy/quorate-follow.service");
+    write(&path, &template.replace("/usr/bin/quorate", &program.to_string_lossy()))?;
+    enable(FOLLOWER_UNIT, "restart")
+}
+
+/// Lets other commands find this process with [`is_follower_running`].
+pub(crate) fn register_follower(machine: &Machine) -> Result<(), ExitError> {
+    write(&machine.beside(FOLLOWER_PID_FILE), &format!("{}\n", std::process::id()))
+}
+
+pub(crate) fn is_follower_running(machine: &Machine) -> bool {
+    Process::from_pid_file(&machine.beside(FOLLOWER_PID_FILE), "--follow").is_some()
+}
+
+fn enable(unit: &str, start_verb: &str) -> Result<(), ExitError> {
+    // This also makes systemd reload its unit files.
+    systemctl(&format!("enable {unit}"))?;
+    systemctl(&format!("{start_verb} {unit}")).map(drop)
+}
+
+fn unit_file(unit: &str) -> PathBuf {
+    Path::new("/etc/systemd/system").join(unit)
+}

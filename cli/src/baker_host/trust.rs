@@ -1,0 +1,220 @@
+//! Decides whether the load balancer may switch to a new node list without the operator.
+//!
+//! **Invariant:** a list is accepted only if a majority of the currently trusted nodes have signed exactly that list.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use rules::member::Fingerprint;
+use status::words::and;
+
+use super::record::{Node, Record};
+
+/// The responses to one round of requests, by the address of the monitoring API that was asked.
+#[derive(Default)]
+pub(crate) struct Responses(pub(super) BTreeMap<String, Response>);
+
+pub(super) enum Response {
+    /// A list whose signature has been verified.
+    Signed(Fingerprint, NodeList),
+    /// The node runs version 0.7.0, which can't sign its list.
+    Unsupported,
+    Invalid,
+    Unreachable,
+}
+
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct NodeList {
+    pub(crate) cluster_id: String,
+    pub(crate) nodes: BTreeSet<Node>,
+}
+
+/// Why the current list stays.
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) enum Refusal {
+    OldVersion,
+    /// Contains the reason why each missing signature is missing.
+    NoMajority(Vec<String>),
+    /// A node responds at the address that we have, but not at the listed one. This happens behind NAT.
+    WouldLose(Node),
+}
+
+pub(crate) fn decide(record: &Record, responses: &Responses) -> Result<NodeList, Refusal> {
+    let mut signers: BTreeMap<&NodeList, BTreeSet<Fingerprint>> = BTreeMap::new();
+    let mut reasons = Vec::new();
+    for node in &record.nodes {
+        match responses.vote_of(node, record) {
+            Ok((signer, list)) => drop(signers.entry(list).or_default().insert(signer)),
+            Err(reason) => reasons.push(format!("{} {reason}", node.name)),
+        }
+    }
+
+    let Some((list, _)) = signers.iter().find(|(_, signers)| signers.len() > record.nodes.len() / 2) else {
+        if record.nodes.iter().any(|node| matches!(responses.0.get(&node.ops()), Some(Response::Unsupported))) {
+            return Err(Refusal::OldVersion);
+        }
+        if signers.len() > 1 {
+            reasons.push("the nodes report different lists".to_owned());
+        }
+        return Err(Refusal::NoMajority(reasons));
+    };
+
+    for node in &list.nodes {
+        let responds_at =
+            |place: &Node| responses.signed_at(place).is_some_and(|(key, _)| Some(key) == node.fingerprint);
+        if record.nodes.iter().any(responds_at) && !responds_at(node) {
+            return Err(Refusal::WouldLose(node.clone()));
+        }
+    }
+    Ok((*list).clone())
+}
+
+impl Responses {
+    /// Returns the addresses to which trusted nodes may have moved. One trusted node's word is enough to try them.
+    pub(super) fn leads(&self, record: &Record) -> BTreeSet<String> {
+        let votes = Vec::from_iter(record.nodes.iter().filter_map(|node| self.vote_of(node, record).ok()));
+        let pinned = record.nodes.iter().filter_map(|node| node.fingerprint);
+
+        let mut leads = BTreeSet::new();
+        for trusted in pinned.chain(votes.iter().map(|(signer, _)| *signer)) {
+            for (_, list) in &votes {
+                leads.extend(list.nodes.iter().find(|node| node.fingerprint == Some(trusted)).map(Node::ops));
+            }
+        }
+        leads.retain(|address| !self.0.contains_key(address));
+        leads
+    }
+
+    fn vote_of(&self, node: &Node, record: &Record) -> Result<(Fingerprint, &NodeList), &'static str> {
+        let signed = match node.fingerprint {
+            Some(pinned) => self.0.values().filter_map(Response::signed).find(|(signer, _)| *signer == pinned),
+            // Version 0.7.0 stored only addresses, so the first key that we see at each of them is trusted.
+            None => self.signed_at(node),
+        };
+        let (signer, list) = signed.ok_or_else(|| match self.0.get(&node.ops()) {
+            Some(Response::Signed(..)) => "has a different identity key",
+            Some(Response::Invalid | Response::Unsupported) => "sent no valid signature",
+            Some(Response::Unreachable) | None => "is unreachable",
+        })?;
+
+        if record.cluster_id.as_ref().is_some_and(|id| *id != list.cluster_id) {
+            return Err("belongs to a different cluster");
+        }
+        if list.nodes.is_empty() || list.nodes.iter().any(|node| node.fingerprint.is_none()) {
+            return Err("sent an incomplete list");
+        }
+        Ok((signer, list))
+    }
+
+    fn signed_at(&self, node: &Node) -> Option<(Fingerprint, &NodeList)> {
+        self.0.get(&node.ops())?.signed()
+    }
+}
+
+impl Response {
+    const fn signed(&self) -> Option<(Fingerprint, &NodeList)> {
+        match self {
+            Self::Signed(signer, list) => Some((*signer, list)),
+            Self::Unsupported | Self::Invalid | Self::Unreachable => None,
+        }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OldVersion => out.write_str("nodes that run version 0.7.0 can't sign their node list"),
+            Self::NoMajority(reasons) => {
+                write!(out, "no node list is signed by a majority of the trusted nodes ({})", and(reasons))
+            }
+            Self::WouldLose(node) => {
+                write!(out, "the cluster lists {} at {}, where this host can't reach it", node.name, node.signer)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node_at(id: u8, host: u8) -> Node {
+        Node {
+            name: format!("n{id}").parse().unwrap(),
+            signer: format!("10.0.0.{host}:6732").parse().unwrap(),
+            ops_port: 7201,
+            fingerprint: Some(Fingerprint([id; 32])),
+        }
+    }
+
+    fn list(ids: &[u8]) -> NodeList {
+        NodeList { cluster_id: "aa".to_owned(), nodes: ids.iter().map(|id| node_at(*id, *id)).collect() }
+    }
+
+    fn record() -> Record {
+        let mut record = Record::new("127.0.0.1:6732".parse().unwrap(), list(&[1, 2, 3]).nodes);
+        record.cluster_id = Some("aa".to_owned());
+        record
+    }
+
+    /// Each pair is a signer and the host at which it responds.
+    fn signed(signers: &[(u8, u8)], list: &NodeList) -> Responses {
+        let response =
+            |&(id, host): &(u8, u8)| (node_at(id, host).ops(), Response::Signed(Fingerprint([id; 32]), list.clone()));
+        Responses(signers.iter().map(response).collect())
+    }
+
+    #[test]
+    fn a_new_list_needs_a_majority_of_distinct_trusted_keys() {
+        let new = list(&[1, 2, 4]);
+        assert_eq!(decide(&record(), &signed(&[(1, 1), (2, 2)], &new)), Ok(new.clone()));
+
+        let alone = [(1, 1)];
+        let with_the_newcomer = [(1, 1), (4, 4)];
+        let with_impostors = [(1, 1), (8, 2), (9, 3)];
+        let relayed = [(1, 1), (1, 2), (1, 3)];
+        for signers in [&alone[..], &with_the_newcomer, &with_impostors, &relayed] {
+            assert!(matches!(decide(&record(), &signed(signers, &new)), Err(Refusal::NoMajority(_))), "{signers:?}");
+        }
+    }
+
+    #[test]
+    fn signatures_on_different_lists_do_not_add_up() {
+        let mut responses = signed(&[(1, 1)], &list(&[1, 2, 4]));
+        responses.0.extend(signed(&[(2, 2)], &list(&[1, 2, 5])).0);
+        let refusal = decide(&record(), &responses).unwrap_err().to_string();
+        assert!(refusal.contains("n3 is unreachable and the nodes report different lists"), "{refusal}");
+    }
+
+    #[test]
+    fn a_recovered_cluster_or_an_empty_list_is_not_followed() {
+        for list in [NodeList { cluster_id: "bb".to_owned(), ..list(&[1, 2, 3]) }, list(&[])] {
+            decide(&record(), &signed(&[(1, 1), (2, 2), (3, 3)], &list)).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn moved_nodes_vote_from_their_new_addresses() {
+        let moved = NodeList { nodes: [node_at(1, 1), node_at(2, 22), node_at(3, 33)].into(), ..list(&[]) };
+        let leads = signed(&[(1, 1)], &moved).leads(&record());
+        assert_eq!(Vec::from_iter(leads), ["10.0.0.22:7201", "10.0.0.33:7201"]);
+        assert!(signed(&[(9, 1)], &moved).leads(&record()).is_empty());
+
+        assert_eq!(decide(&record(), &signed(&[(1, 1), (2, 22)], &moved)), Ok(moved.clone()));
+        assert_eq!(decide(&record(), &signed(&[(1, 1), (2, 2)], &moved)), Err(Refusal::WouldLose(node_at(2, 22))));
+    }
+
+    #[test]
+    fn an_adopted_installation_pins_the_keys_once_a_majority_is_upgraded() {
+        let all = list(&[1, 2, 3]);
+        let unpinned = all.nodes.iter().map(|node| Node { fingerprint: None, ..node.clone() });
+        let adopted = Record::new(record().listen, unpinned.collect());
+
+        let mut responses = signed(&[(1, 1)], &all);
+        responses.0.extend([2, 3].map(|id| (node_at(id, id).ops(), Response::Unsupported)));
+        assert_eq!(decide(&adopted, &responses), Err(Refusal::OldVersion));
+
+        responses.0.extend(signed(&[(2, 2)], &all).0);
+        assert_eq!(decide(&adopted, &responses), Ok(all));
+    }
+}

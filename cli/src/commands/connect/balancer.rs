@@ -1,0 +1,167 @@
+//! Finds or creates the load balancer for a cluster, and starts it.
+
+use std::net::{SocketAddr, TcpListener};
+
+use futures_util::future::join_all;
+use node::exit::ExitError;
+use node::facts::Roster;
+use status::words::and;
+
+use crate::baker_host::choice::{Candidate, Choice, Profile, choose};
+use crate::baker_host::connection::{Connection, Slot, WriteLock};
+use crate::baker_host::frontend::USUAL;
+use crate::baker_host::record::{Node, Record};
+use crate::baker_host::survey::Survey;
+use crate::baker_host::{nodes, services};
+use crate::local::machine::Machine;
+use crate::local::old_signer::active_signers;
+use crate::local::output::{self, note};
+
+/// Returns the connection as it should be for this cluster. Nothing is written yet.
+pub(super) async fn select(
+    machine: &Machine,
+    survey: &Survey,
+    roster: &Roster,
+    listen: Option<SocketAddr>,
+    yes: bool,
+) -> Result<Connection, ExitError> {
+    let new = Profile::of(roster);
+    let candidates = join_all(survey.connections.iter().map(|old| candidate(survey, old, &new))).await;
+    let existing = match choose(&candidates, &new, listen) {
+        Choice::Update(index) => survey.connections.get(index),
+        Choice::Replace(index) => {
+            candidates.get(index).map(|old| confirm_replacement(&old.cluster, &new, yes)).transpose()?;
+            survey.connections.get(index)
+        }
+        Choice::Create => None,
+    };
+
+    let mut connection = match existing {
+        Some(existing) => with_listen(survey, existing, listen)?,
+        None => {
+            let record = Record::new(free_address(survey, listen)?, [].into());
+            Connection { slot: Slot::free(machine), record, config: None }
+        }
+    };
+
+    let record = &mut connection.record;
+    record.cluster_id = new.id;
+    record.nodes = roster.nodes.iter().map(Node::from).collect();
+    if !new.keys.is_empty() {
+        record.keys = new.keys;
+        record.chains = new.chains;
+    }
+    Ok(connection)
+}
+
+/// Saves the connection, and starts its load balancer and the follower.
+pub(super) async fn start(machine: &Machine, connection: &mut Connection, roster: &Roster) -> Result<(), ExitError> {
+    let config = connection.config_or_new(machine, roster);
+    let is_followed = services::uses_systemd(machine) || services::is_follower_running(machine);
+
+    let mut servers = Vec::new();
+    for node in nodes::nearest_first(roster.nodes.iter().map(Node::from).collect()).await {
+        let mut server = nodes::server_for(&node, &config.servers()).await;
+        // Without a follower, only HAProxy itself can notice when a name's address changes.
+        if !is_followed && nodes::is_in_dns(&node, &server).await {
+            server.signer = node.signer;
+        }
+        servers.push(server);
+    }
+    connection.config = Some(config.with_servers(&servers));
+
+    let lock = WriteLock::acquire(machine)?;
+    connection.save(&lock)?;
+    services::start_haproxy(machine, &connection.slot)?;
+    note(&format!(
+        "HAProxy at {} asks {}. Its file is {}.",
+        connection.frontend().url,
+        and(servers.iter().map(|server| &server.name)),
+        connection.slot.haproxy_file("cfg").display()
+    ));
+
+    // The baker can work without the follower, so carry on. The final check reports that it isn't running.
+    if services::uses_systemd(machine)
+        && let Err(error) = services::start_follower()
+    {
+        note(&format!("warning: {error}"));
+    }
+    Ok(())
+}
+
+async fn candidate(survey: &Survey, old: &Connection, new: &Profile) -> Candidate {
+    let listen = old.record.listen;
+    let mut remaining = old.record.clone();
+    remaining.nodes.retain(|node| !new.addresses.contains(&node.signer));
+
+    if let Some(roster) = nodes::best_roster(&remaining).await.filter(nodes::has_quorum) {
+        let live = Profile::of(&roster);
+        if !live.keys.is_empty() && live.addresses != new.addresses {
+            let cluster = Profile { keys: live.keys, chains: live.chains, ..old.profile() };
+            return Candidate { cluster, listen, is_running: true };
+        }
+    }
+
+    let frontend = old.frontend();
+    let aliases = survey.clients().into_iter().flat_map(|client| client.aliases);
+    let mut cluster = old.profile();
+    cluster.keys.extend(aliases.filter(|alias| frontend.serves(alias)).map(|alias| alias.key));
+    Candidate { cluster, listen, is_running: false }
+}
+
+fn confirm_replacement(old: &Profile, new: &Profile, yes: bool) -> Result<(), ExitError> {
+    note(&format!("The load balancer asks {}.\nIt will ask {} instead.", and(&old.addresses), and(&new.addresses)));
+    if old.has_other_keys(new) {
+        note("WARNING: that cluster has none of the keys that your baker asks for.");
+    }
+    output::confirm("Is that your cluster now?", yes)
+}
+
+/// Applies `--listen` to an existing load balancer, unless that would disconnect a wallet.
+fn with_listen(survey: &Survey, old: &Connection, listen: Option<SocketAddr>) -> Result<Connection, ExitError> {
+    let mut moved = old.clone();
+    let Some(listen) = listen.filter(|listen| !old.frontend().accepts(*listen)) else { return Ok(moved) };
+    moved.move_to(listen);
+
+    // HAProxy holds the old port, so on that port we can only test whether the IP address is ours.
+    let port = if listen.port() == old.record.listen.port() { 0 } else { listen.port() };
+    free_address(survey, Some(SocketAddr::new(listen.ip(), port)))?;
+
+    for client in survey.clients() {
+        if client.aliases.iter().any(|alias| old.frontend().serves(alias) && !moved.frontend().serves(alias)) {
+            return Err(ExitError::failed(format!(
+                "{} uses the load balancer at {}, so nothing was changed.\n\
+                 To listen on both addresses, add `bind {listen}` to the frontend in {}, and run this again.",
+                client.wallet.0.display(),
+                old.record.listen,
+                old.slot.haproxy_file("cfg").display()
+            )));
+        }
+    }
+    Ok(moved)
+}
+
+/// Returns the requested address if it is free, or else the first free port from the usual one on.
+fn free_address(survey: &Survey, requested: Option<SocketAddr>) -> Result<SocketAddr, ExitError> {
+    let claim = |address: SocketAddr| {
+        // Another cluster's load balancer may be stopped at the moment.
+        if survey.connections.iter().any(|other| other.frontend().accepts(address)) {
+            return Err("it belongs to another cluster's load balancer".to_owned());
+        }
+        TcpListener::bind(address).map(|_| address).map_err(|error| error.to_string())
+    };
+    if let Some(address) = requested {
+        return claim(address).map_err(|why| {
+            ExitError::failed(format!("this address is not free: {why}. Choose another with `--listen`"))
+        });
+    }
+
+    // A stopped signer needs its port when it starts again. Signatory doesn't show its port, but defaults to ours.
+    let stopped = active_signers(&survey.programs, &[]).filter(|signer| signer.pid.is_none());
+    let reserved = Vec::from_iter(stopped.map(|signer| signer.address().unwrap_or_else(|| USUAL.to_string())));
+    (USUAL.port()..)
+        .take(20)
+        .filter(|port| !reserved.iter().any(|address| address.ends_with(&format!(":{port}"))))
+        .find_map(|port| claim(SocketAddr::new(USUAL.ip(), port)).ok())
+        .ok_or_else(|| ExitError::failed("none of the usual ports is free; choose an address with `--listen`"))
+}

@@ -1,0 +1,48 @@
+//! Commands that run as a particular user, and that can be shown to the operator first.
+
+use std::process::Command;
+
+use nix::unistd::{Uid, User};
+use node::exit::ExitError;
+use tezos::printed::shell;
+
+use super::machine::run;
+
+/// A command that is shown before it runs.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Line(Vec<String>);
+
+impl Line {
+    /// Creates a command that runs as a user. So root runs no program of another user, and writes no file of one.
+    pub(crate) fn of<'a>(user: Uid, words: impl IntoIterator<Item = &'a str>) -> Self {
+        let name = account(user).map_or_else(|| user.to_string(), |it| it.name);
+        let runuser =
+            ["runuser", "-u", &name, "--"].into_iter().filter(|_| user != Uid::effective()).map(str::to_owned);
+        Self(runuser.chain(words.into_iter().map(str::to_owned)).collect())
+    }
+
+    pub(crate) fn run(&self) -> Result<String, ExitError> {
+        self.run_for("600")
+    }
+
+    /// Runs a quick, read-only command. Its output is empty if it fails.
+    pub(super) fn query(&self) -> String {
+        self.run_for("10").unwrap_or_default()
+    }
+
+    /// Runs it without this terminal, which a program of another user could read and type into.
+    pub(crate) fn run_for(&self, seconds: &str) -> Result<String, ExitError> {
+        run(Command::new("setsid")
+            .args(["--wait", "timeout", "--verbose", "-s", "KILL", seconds])
+            .args(&self.0)
+            .current_dir("/"))
+    }
+
+    pub(crate) fn text(&self) -> String {
+        Vec::from_iter(self.0.iter().map(shell)).join(" ")
+    }
+}
+
+pub(crate) fn account(user: Uid) -> Option<User> {
+    User::from_uid(user).ok()?
+}

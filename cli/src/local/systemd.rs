@@ -1,0 +1,179 @@
+//! Reads the state and the dependencies of systemd units.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use nix::unistd::Uid;
+use serde::{Deserialize, Serialize};
+
+use super::line::{Line, account};
+
+/// The targets that a normal boot reaches.
+const BOOT_TARGETS: [&str; 4] = ["default.target", "multi-user.target", "graphical.target", "timers.target"];
+
+/// Limits how far we follow dependencies, which can form cycles.
+const DEPTH_MAX: u8 = 3;
+
+/// A systemd unit. Connection records store this type.
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(crate) struct Unit {
+    pub(crate) name: String,
+    /// The user whose service manager runs it, or `None` for the system's.
+    uid: Option<u32>,
+}
+
+/// The output of `systemctl show`.
+pub(super) struct Properties(String);
+
+impl Unit {
+    pub(crate) fn system(name: &str) -> Self {
+        Self { name: name.to_owned(), uid: None }
+    }
+
+    /// Returns the service that a control group belongs to.
+    pub(super) fn of_control_group(path: &str) -> Option<Self> {
+        let uid = path.split_once("/user@").and_then(|(_, rest)| rest.split('.').next()?.parse().ok());
+        let name = path.rsplit('/').next().filter(|name| name.ends_with(".service") && has_systemd())?;
+        Some(Self { name: name.to_owned(), uid })
+    }
+
+    /// Returns the system and user services whose names match one of the patterns.
+    pub(super) fn matching(patterns: &[&str]) -> BTreeSet<Self> {
+        let mut units = BTreeSet::new();
+        if !has_systemd() {
+            return units;
+        }
+
+        let sessions = fs::read_dir("/run/user").into_iter().flatten().flatten();
+        let uids = sessions.filter_map(|dir| dir.file_name().to_str()?.parse::<u32>().ok());
+        for uid in [None].into_iter().chain(uids.map(Some)) {
+            for verb in ["list-units --all", "list-unit-files"] {
+                let words = verb.split(' ').chain(["--type=service", "--plain", "--no-legend"]);
+                let list = systemctl(uid, words.chain(patterns.iter().copied())).query();
+                let names = list.lines().filter_map(|line| line.split_whitespace().next());
+                units.extend(names.filter(|name| !name.contains("@.")).map(|name| Self { name: name.to_owned(), uid }));
+            }
+        }
+        units
+    }
+
+    pub(crate) fn user(&self) -> Option<Uid> {
+        self.uid.map(Uid::from_raw)
+    }
+
+    pub(crate) fn systemctl(&self, verb: &str) -> Line {
+        systemctl(self.uid, verb.split(' ').chain([&*self.name]))
+    }
+
+    /// Reads a comma-separated list of properties.
+    pub(super) fn show(&self, properties: &str) -> Properties {
+        Properties(self.systemctl(&format!("show -p {properties}")).query())
+    }
+
+    pub(super) fn property(&self, name: &str) -> String {
+        self.systemctl(&format!("show --value -p {name}")).query()
+    }
+
+    /// Returns the units that these comma-separated dependency properties name.
+    pub(super) fn related(&self, properties: &str) -> BTreeSet<Self> {
+        self.property(properties).split_whitespace().map(|name| Self { name: name.to_owned(), uid: self.uid }).collect()
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.property("LoadState") == "loaded"
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        matches!(&*self.property("ActiveState"), "active" | "reloading")
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.systemctl("is-enabled").query() == "enabled"
+    }
+
+    pub(super) fn is_boot_target(&self) -> bool {
+        BOOT_TARGETS.contains(&&*self.name)
+    }
+
+    /// Returns whether it is enabled, or pulled in by a unit that is.
+    pub(super) fn starts_at_boot(&self) -> bool {
+        let mut units = BTreeSet::from([self.clone()]);
+        for _ in 0..DEPTH_MAX {
+            if units.iter().any(|unit| unit.is_boot_target() || unit.is_enabled()) {
+                return true;
+            }
+            let starters = |unit: &Self| unit.related("WantedBy,RequiredBy,BoundBy,UpheldBy,TriggeredBy");
+            units = units.iter().flat_map(starters).collect();
+        }
+        false
+    }
+
+    /// Returns the user who must log in before this unit can start, because their service manager doesn't linger.
+    pub(crate) fn waits_for_login(&self) -> Option<String> {
+        let name = account(self.user()?)?.name;
+        (!Path::new("/var/lib/systemd/linger").join(&name).exists()).then_some(name)
+    }
+
+    /// Says where this unit's files make it depend on `other`.
+    pub(super) fn locate_dependency(&self, other: &Self) -> String {
+        find_dependency(&self.systemctl("cat").query(), &other.name)
+            .unwrap_or_else(|| format!("the dependencies of {}", self.name))
+    }
+}
+
+impl Properties {
+    pub(super) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('='))
+    }
+}
+
+pub(crate) fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+fn systemctl<'a>(uid: Option<u32>, words: impl Iterator<Item = &'a str>) -> Line {
+    let words = Vec::from_iter(words);
+    let Some(uid) = uid else {
+        return Line::of(Uid::effective(), [&["systemctl"], &*words].concat());
+    };
+
+    let runtime_dir = format!("XDG_RUNTIME_DIR=/run/user/{uid}");
+    Line::of(Uid::from_raw(uid), [&["env", &runtime_dir, "systemctl", "--user"], &*words].concat())
+}
+
+/// Finds the lines that name a dependency in the output of `systemctl cat`, where a comment introduces each file.
+fn find_dependency(files: &str, dependency: &str) -> Option<String> {
+    const DIRECTIVES: [&str; 6] = ["Requires", "Requisite", "BindsTo", "PartOf", "Wants", "Upholds"];
+    let from_template = dependency.split_once('@').map(|(template, _)| format!("{template}@%i.service"));
+
+    let mut file = "";
+    let mut places = Vec::new();
+    for line in files.lines().map(str::trim) {
+        if line.starts_with("# /") {
+            file = line.trim_start_matches("# ");
+        } else if let Some((directive, units)) = line.split_once('=')
+            && DIRECTIVES.contains(&directive.trim())
+            && units.split_whitespace().any(|unit| unit == dependency || Some(unit) == from_template.as_deref())
+        {
+            places.push(format!("the line `{line}` in {file}"));
+        }
+    }
+    (!places.is_empty()).then(|| places.join(" and "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dependency_is_traced_to_its_drop_in() {
+        let files = "# /lib/baker@.service\n[Unit]\nRequires=node.service\n\n\
+                     # /etc/override.conf\nAfter=signer@main.service\nBindsTo = signer@%i.service\n";
+        assert_eq!(
+            find_dependency(files, "signer@main.service").unwrap(),
+            "the line `BindsTo = signer@%i.service` in /etc/override.conf"
+        );
+        assert_eq!(find_dependency(files, "dal-node.service"), None);
+    }
+}
