@@ -7,6 +7,7 @@ mod input;
 mod later;
 mod no_quorum;
 mod preflight;
+mod rotation;
 mod second_cluster;
 mod shared_key;
 mod site;

@@ -181,6 +181,8 @@ async fn routes(world: &World, found: &mut Outputs) {
         (&ops, "/baking".to_owned()),
         (&ops, "/haproxy.cfg".to_owned()),
         (&ops, "/nodes".to_owned()),
+        (&ops, "/baker-host".to_owned()),
+        (&ops, format!("/membership?nonce={}", "0".repeat(64))),
         (&ops, "/livez".to_owned()),
         (&ops, "/readyz".to_owned()),
         (&ops, "/readyz/leader".to_owned()),

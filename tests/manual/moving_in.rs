@@ -2,12 +2,13 @@
 
 mod bakery;
 mod connect;
+mod units;
 
 use serde_json::json;
 use tezos::{Curve, SecretKey, Signature};
 
 use self::bakery::Bakery;
-use crate::support::manual::{block_after, shell_blocks};
+use crate::support::manual::block_after;
 
 const WALLET: &str = "var/tezos/.tezos-client";
 
@@ -157,13 +158,24 @@ async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
 }
 
 /// Follows `docs/new-keys.md`. Until the new keys are active, `signer` signs.
-fn rotate(bakery: &Bakery, new: &[(&str, SecretKey)], variables: &str, signer: &str) {
-    for block in shell_blocks(include_str!("../../docs/new-keys.md")) {
-        if signer == "quorate" || !block.contains("key edit") {
-            bakery.paste(&block.replace("YES= ", &format!("YES=--yes NODE=127.0.0.2 {variables} ")));
-        }
-        assert!(bakery.attest(1).ends_with(signer), "{block}");
+fn rotate(bakery: &Bakery, new: &[(&str, SecretKey); 2], options: &str, signer: &str) {
+    let page = include_str!("../../docs/new-keys.md");
+    bakery.paste(block_after(page, "### 1. Generate"));
+    let rotate = block_after(page, "### 2. Enroll").trim();
+    let output = bakery.paste(&format!("{rotate} --baker $(cat /chain/baker) --yes {options}"));
+
+    let (_, next_steps) = output.split_once("Now connect your baker").unwrap();
+    for command in next_steps.lines().filter_map(|line| line.strip_prefix("    ")) {
+        assert!(bakery.attest(1).ends_with(signer), "before {command}");
+        bakery.paste(&match command.starts_with("quorate") {
+            true => format!("{command} --yes"),
+            false => format!("runuser -u tezos -- {command}"),
+        });
     }
+    assert!(bakery.attest(1).ends_with(signer));
+
+    let [consensus, companion] = new.each_ref().map(|(_, key)| key.public_key().hash());
+    bakery.paste(&format!("CONSENSUS={consensus} COMPANION={companion}"));
     for (role, key) in new {
         let pending = bakery.paste(&format!("cat /chain/pending-{role}"));
         let (hash, proof) = pending.split_once(' ').unwrap();
@@ -193,7 +205,7 @@ async fn a_baker_with_a_ledger_gets_new_keys() {
     bakery.wallet(WALLET, &[("baker", &baker, "ledger://a-b-c-d/ed25519/0h/0h".to_owned())]);
     bakery.start("packages", &hash).await;
     bakery.refuses("quorate key import --file ~tezos/.tezos-client/secret_keys --name baker", "new-keys.md");
-    rotate(&bakery, &new, "REQUEST_KEY=$(quorate connect --request-key --yes)", "old");
+    rotate(&bakery, &new, "--authorized-key $(quorate connect --request-key --yes)", "old");
 }
 
 #[tokio::test]
@@ -205,5 +217,12 @@ async fn a_baker_whose_manager_key_is_in_quorate_gets_new_keys() {
     bakery.start("packages", &hash).await;
     connect::enroll(&bakery, &hash, "$WALLET");
     bakery.paste("quorate connect 127.0.0.2 --yes");
-    rotate(&bakery, &new, &format!("REQUEST_KEY=$(quorate connect --request-key) MANAGER={hash}"), "quorate");
+    rotate(&bakery, &new, "", "quorate");
+    bakery.paste("! quorate key list | grep update_consensus_key");
+
+    // A second baker's wallet looks like this if its operator skipped step 3.
+    bakery.paste("cp $WALLET/before-quorate-2/* $WALLET && systemctl restart $BAKER");
+    bakery.refuses("quorate check", &format!("lacks {}", new[0].1.public_key().hash()));
+    bakery.paste("quorate connect --yes");
+    assert!(bakery.attest(1).ends_with(" quorate"));
 }

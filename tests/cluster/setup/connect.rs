@@ -1,20 +1,50 @@
 //! The load balancer of `quorate connect` in front of three nodes, without systemd. `manual::moving_in` has the wallets.
 
-use std::fs;
+use std::{fs, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use test_kit::wait_for_blocking;
 
-use super::site::Site;
+use super::site::{SCRIPT, Site};
+use crate::support::world::PATIENCE;
 
-/// Ends the HAProxy of machine 5.
+const CONNECT: &str = "connect 10.0.0.1 --base-dir wallet --listen 10.0.0.10:6732";
+
+/// Stops the follower and the load balancers of machine 5.
 struct Balancer<'a>(&'a Site);
 
 impl Drop for Balancer<'_> {
     fn drop(&mut self) {
-        let pid = fs::read_to_string(self.0.path(5, "haproxy.pid")).ok().and_then(|pid| pid.trim().parse().ok());
-        pid.and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::KILL));
+        for file in ["follow.pid", "haproxy.pid", "haproxy-2.pid"] {
+            let pid = fs::read_to_string(self.0.path(5, file)).ok().and_then(|pid| pid.trim().parse().ok());
+            pid.and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::KILL));
+        }
     }
+}
+
+/// Gives machine 5 a wallet that already requests a key from the load balancer on this port.
+fn write_wallet(site: &Site, dir: &str, key: &str, port: u16) {
+    let locator = format!("http://10.0.0.10:{port}/{key}");
+    for (file, baker, requests) in
+        [("public_key_hashs", key, "$CLIENT_HASH"), ("secret_keys", locator.as_str(), "unencrypted:$CLIENT_SECRET")]
+    {
+        let entries = json!([{ "name": "baker", "value": baker }, { "name": "requests", "value": requests }]);
+        site.write(5, &format!("{dir}/{file}"), &entries.to_string());
+    }
+    site.write(5, &format!("{dir}/config"), r#"{ "endpoint": "http://10.0.0.10:8732" }"#);
+}
+
+fn connected(site: &Site) -> Balancer<'_> {
+    test_kit::need("haproxy");
+    let balancer = Balancer(site);
+    write_wallet(site, "wallet", "$BAKER", 6732);
+    site.run(5, CONNECT).ends(0, "... Not connected yet: ...");
+    balancer
+}
+
+fn wait_until(site: &Site, condition: &str) {
+    wait_for_blocking(condition, PATIENCE, || site.sh(5, &format!("cat follow.log; {condition}"))).unwrap();
 }
 
 #[test]
@@ -23,13 +53,7 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
     test_kit::need("haproxy");
     let site = Site::of_three();
     let _balancer = Balancer(&site);
-    for (file, baker, requests) in [
-        ("public_key_hashs", "$BAKER", "$CLIENT_HASH"),
-        ("secret_keys", "http://10.0.0.10:6732/$BAKER", "unencrypted:$CLIENT_SECRET"),
-    ] {
-        let entries = json!([{ "name": "baker", "value": baker }, { "name": "requests", "value": requests }]);
-        site.write(5, &format!(".tezos-client/{file}"), &entries.to_string());
-    }
+    write_wallet(&site, ".tezos-client", "$BAKER", 6732);
     let connect =
         |address: &str| site.run(5, &format!("connect {address} --base-dir .tezos-client --listen 10.0.0.10:6732"));
     connect("10.0.0.9").ends(1, "quorate: 10.0.0.9 does not answer on port 7201. ... to any port 6732,7201");
@@ -55,4 +79,123 @@ fn each_way_to_a_node_is_tested_and_a_new_node_is_added() {
         site.sh(5, "grep -c '^    server n[124] ' haproxy.cfg; grep -c 'server n3' haproxy.cfg.old").unwrap(),
         "3\n1\n"
     );
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn the_load_balancer_follows_the_replacement_of_every_node() {
+    let site = Site::of_three();
+    let _balancer = connected(&site);
+    site.script(5, "connect --follow >follow.log 2>&1 &").unwrap();
+
+    thread::scope(|scope| {
+        let replacing = scope.spawn(|| {
+            for (old, inviter, new) in [(1, 2, 4), (2, 3, 6), (3, 4, 7)] {
+                site.until(inviter, "cluster status", "1 of 3 nodes may fail now");
+                let line = site.script(inviter, &format!("invite n{old} --yes")).unwrap();
+                site.script(new, &line.replace("quorate ", "")).unwrap();
+                wait_until(&site, &format!("grep 'server n{new} ' haproxy.cfg && ! grep 'server n{old} ' haproxy.cfg"));
+            }
+        });
+        // Like Octez, this retries status 502 but not a refused or dropped connection.
+        while !replacing.is_finished() {
+            assert!(site.signs(10, 8_012_371));
+        }
+    });
+    assert!(site.signs(10, 8_012_372));
+    site.until(5, "check --all", "fine: a majority of the trusted nodes confirm the node list");
+
+    site.kill(4);
+    site.kill(6);
+    wait_until(&site, "grep 'keeping the current nodes: .*n4 is unreachable and n6 is unreachable' follow.log");
+    site.refuses(5, "check", "The load balancer can't follow the cluster");
+    assert_eq!(site.sh(5, "grep -c '^    server n[467] ' haproxy.cfg").unwrap(), "3\n");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+    site.script(5, "connect --follow >follow.log 2>&1 &").unwrap();
+
+    site.copy_backup(1, &[2]);
+    site.kill(1);
+    let recover =
+        "recover --backup backup --octez-node 10.0.0.10 --baker $BAKER --secret-key-file key --heartbeat-url later";
+    site.run(2, recover).play("... (yes/no): «yes» ... Waiting for them.").press_ctrl_c();
+    wait_until(&site, "grep 'n1 is unreachable' follow.log");
+    site.refuses(5, "check", "quorate connect ADDRESS");
+
+    site.refuses(5, "connect 10.0.0.2 --base-dir wallet", "It will ask 10.0.0.2:6732 instead");
+    site.script(5, "connect 10.0.0.2 --base-dir wallet --yes").unwrap();
+    wait_until(&site, "grep 'following n2' follow.log");
+    assert!(site.signs(10, 8_012_400));
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn check_needs_a_signature_and_reports_missing_keys_and_cluster_problems() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+    site.refuses(5, "check", "Not connected yet");
+    assert!(site.signs(10, 8_012_371));
+    site.run(5, "check").ends(0, "... Connected: the cluster signed for your baker ...");
+
+    site.write(1, "new", r#"[{ "name": "consensus", "value": "$OTHER_SECRET" }]"#);
+    site.script(1, "key rotate new --yes").unwrap();
+    site.chain("chain_id", &json!("NetXdQprcVkpaWU"));
+    let keys = json!({ "active": { "pkh": "$BAKER" }, "pendings": [{ "cycle": 9, "pkh": "$OTHER" }] });
+    site.chain("$BAKER/consensus_key", &keys);
+    site.refuses(5, "check", "lacks $OTHER, which its baker needs from cycle 9 on");
+
+    site.script(1, "key disable $BAKER --yes").unwrap();
+    assert!(!site.signs(10, 8_012_372));
+    site.until(5, "check", "disabled");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn a_second_cluster_gets_its_own_load_balancer() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    let _balancer = connected(&site);
+    site.chain("$OTHER/consensus_key", &json!({ "active": { "pkh": "$OTHER" } }));
+    site.write(2, "key", "$OTHER_SECRET");
+    site.script(2, &SCRIPT.replace("$BAKER", "$OTHER")).unwrap();
+    write_wallet(&site, "other", "$OTHER", 6733);
+
+    let connect = "connect 10.0.0.2 --base-dir other --yes";
+    site.refuses(5, &format!("{connect} --listen 10.0.0.10:6732"), "another cluster's load balancer");
+    site.script(5, &format!("{connect} --listen 10.0.0.10:6733")).unwrap();
+    site.script(5, connect).unwrap();
+    site.until(5, "connect 2>&1", "HAProxy at http://10.0.0.10:6733 asks n2");
+    assert!(site.signs(10, 8_012_371));
+    site.run(5, "check")
+        .ends(1, "... http://10.0.0.10:6732 ... Connected: ... http://10.0.0.10:6733 ... Not connected yet: ...");
+}
+
+#[test]
+#[ignore = "needs HAProxy"]
+fn bad_input_leaves_the_load_balancer_running() {
+    let site = Site::new();
+    site.script(1, SCRIPT).unwrap();
+    site.refuses(5, "connect --follow", "no cluster to follow");
+    let _balancer = connected(&site);
+    site.refuses(5, "connect --listen 10.0.0.10:6799", "wallet uses the load balancer at 10.0.0.10:6732");
+
+    site.write(5, "connection.json", "{");
+    site.run(5, CONNECT).ends(65, "... is damaged: ...");
+    site.refuses(5, "check", "connection.json is damaged");
+    assert!(site.signs(10, 8_012_371));
+
+    // Either file can be rebuilt from the other.
+    for file in ["connection.json", "haproxy.cfg"] {
+        fs::remove_file(site.path(5, file)).unwrap();
+        site.script(5, "connect --base-dir wallet").unwrap();
+        assert!(site.path(5, file).exists());
+    }
+    assert!(site.signs(10, 8_012_372));
 }

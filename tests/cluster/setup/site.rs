@@ -69,7 +69,7 @@ impl Site {
         site.chain("$BAKER/consensus_key", &json!({ "active": { "pkh": "$BAKER" } }));
         site.chain("pending_operations", &json!({}));
         site.attested(false);
-        for machine in 1..=5 {
+        for machine in 1..=7 {
             site.write(machine, "key", "$SECRET");
             site.write(machine, "node.log", ""); // so there is no remark about the missing service
         }
@@ -267,6 +267,6 @@ impl Site {
 
 impl Drop for Site {
     fn drop(&mut self) {
-        (1..=5).for_each(|machine| self.kill(machine));
+        (1..=7).for_each(|machine| self.kill(machine));
     }
 }

@@ -103,6 +103,11 @@ impl Bakery {
         self.0.quorate("key check").await;
     }
 
+    /// Returns the output of `quorate check --all`. Its exit code says little, because the node has no spare or backup.
+    pub(super) fn check(&self) -> String {
+        self.try_paste("quorate check --all").unwrap_or_else(|output| output)
+    }
+
     /// Lets the baker attest so many levels later. Returns the level, and who has signed.
     pub(super) fn attest(&self, later: i32) -> String {
         self.paste(&format!(

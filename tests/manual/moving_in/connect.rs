@@ -18,8 +18,14 @@ pub(super) fn enroll(bakery: &Bakery, hash: &str, dir: &str) {
     ));
 }
 
+/// Returns the wallet commands that `connect` has left to the operator.
+pub(super) fn printed_commands(output: &str) -> String {
+    let commands = output.lines().filter(|line| line.contains("install -D") || line.ends_with("--force"));
+    Vec::from_iter(commands).join("\n")
+}
+
 #[track_caller]
-fn has(said: &str, parts: &[&str]) {
+pub(super) fn has(said: &str, parts: &[&str]) {
     parts.iter().for_each(|part| assert!(said.contains(part), "no {part:?} in {said}"));
 }
 
@@ -60,6 +66,7 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
     bakery.paste("grep -q unencrypted:spsk $WALLET/secret_keys && grep haproxy sums | sha256sum --check && systemctl is-active haproxy");
 
     // Again: a line of the person stays, a missing node returns, and the baker is left alone.
+    bakery.paste("systemctl stop quorate-follow && rm /etc/quorate/connection.json");
     bakery
         .paste("sed -i 's/retries 2/retries 1/; s/server n1 127.0.0.2/server n9 127.0.0.9/' /etc/quorate/haproxy.cfg");
     bakery.refuses("quorate connect", "name a node that runs");
@@ -70,7 +77,7 @@ async fn every_name_of_a_key_is_replaced_beside_another_haproxy() {
         .paste("grep -q 'retries 1' /etc/quorate/haproxy.cfg && ! grep n9 /etc/quorate/haproxy.cfg && quorate connect");
     bakery.paste("systemctl stop $BAKER quorate-haproxy");
     bakery.refuses("quorate check", "nothing answers at http://127.0.0.1:6733");
-    bakery.refuses("quorate connect", "systemctl start octez-baker.service");
+    bakery.refuses("quorate connect", "systemctl restart octez-baker.service");
 }
 
 #[tokio::test]
@@ -91,7 +98,7 @@ async fn a_stopped_baker_of_octez_manager_is_found() {
         "-u octez -- /opt/octez/octez-client --base-dir /var/lib/octez/baker-main --endpoint http://127.0.0.1:18732";
     has(
         &said,
-        &[client, "systemctl start octez-baker@main.service", "fine: the wallet of your baker gets a signature"],
+        &[client, "systemctl restart octez-baker@main.service", "fine: the wallet of your baker gets a signature"],
     );
     assert_eq!(bakery.attest(1), "501 quorate");
 }
@@ -188,7 +195,7 @@ async fn a_second_baker_gets_a_new_request_key_and_no_copy() {
         &bakery.paste(&format!("{} --yes", advice(&said, &format!("quorate key edit {hash} --auth")))),
         &["`BindsTo=`"],
     );
-    bakery.paste(&advice(&said, "systemctl start octez"));
+    bakery.paste(&advice(&said, "systemctl restart octez"));
     has(&bakery.attest(1), &[" quorate"]);
     has(&bakery.paste("quorate cluster status"), &["of 2 bakers ask"]);
     bakery.refuses(&format!("quorate key edit {hash} --authorized-key {}", baker.public_key()), "will be refused");
@@ -226,6 +233,7 @@ async fn octez_client_knows_each_command_in_our_texts() {
         ("WALLET", "$WALLET"),
         ("OCTEZ_NODE", "$ENDPOINT"),
         ("URL/KEY", &local("baker", &baker).2),
+        ("{url}/{}", &local("baker", &baker).2),
         ("ALIAS", "baker"),
         ("MY_BAKER", "baker"),
         ("NAME", "baker"),
