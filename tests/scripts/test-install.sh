@@ -2,10 +2,11 @@
 # Installs Quorate with the commands of install.md or by-hand.md in the package, on three new Debian machines and one for the baker. The machines are containers
 # with their own systemd and network. Then upgrades them to a newer package, if there is one, as docs/operations.md says. Needs root.
 #
-#   tests/scripts/test-install.sh packages|manager|tezbake|firewalls PACKAGE.deb    install.md, with one way to run octez
+#   tests/scripts/test-install.sh packages|manager|tezbake|container|firewalls PACKAGE.deb    install.md, with one way to run octez
 #   tests/scripts/test-install.sh by-hand PACKAGE.deb [NEWER.deb]
 #
-# `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use.
+# `firewalls` has octez's packages, a firewall on each machine, and an HAProxy that is in use. `container` runs the baker in
+# Podman, as baker-host.md describes. Every way but `by-hand` also replaces all three nodes, and reboots the baker host.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 way=$1
@@ -19,7 +20,7 @@ page=$dir/package/usr/share/doc/quorate/$way.md
 machines=(n1 n2 n3 baker)
 # The containers are named after this process, so two runs do not disturb each other.
 name() { echo "q$$-$1"; }
-declare -A pid
+declare -A pid launcher
 
 clean_up() {
 	rm -f "$dir/baking"
@@ -36,11 +37,11 @@ clean_up() {
 trap clean_up EXIT
 
 # A new Debian system, from a copy that this function creates once.
-new_debian() { # new_debian SUITE DIRECTORY
-	local copy=$CACHE/debian-$1-with-ufw
+new_debian() { # new_debian SUITE DIRECTORY [MORE,PACKAGES]
+	local copy=$CACHE/debian-$1-with-ufw${3:+-${3//,/-}}
 	if [ ! -e "$copy" ]; then
 		echo "downloading Debian $1"
-		debootstrap --variant=minbase --include=adduser,curl,dbus,haproxy,iproute2,libstdc++6,openssl,python3,systemd,systemd-sysv,ufw \
+		debootstrap --variant=minbase --include=adduser,curl,dbus,haproxy,iproute2,libstdc++6,openssl,python3,systemd,systemd-sysv,ufw${3:+,$3} \
 			"$1" "$copy.new" http://deb.debian.org/debian >"$dir/debootstrap.log" || { tail "$dir/debootstrap.log"; return 1; }
 		chroot "$copy.new" systemctl disable haproxy >/dev/null 2>&1
 		mv "$copy.new" "$copy"
@@ -59,24 +60,38 @@ connect() { # connect MACHINE ADDRESS
 
 boot() { # boot MACHINE
 	(
-		# Each machine needs its own control group.
+		# Each boot needs its own control group.
 		for controller in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
 			[ -e "$controller/cgroup.procs" ] || continue
-			mkdir -p "$controller/$(name "$1")"
-			echo $BASHPID >"$controller/$(name "$1")/cgroup.procs"
+			mkdir -p "$controller/$(name "$1")-$BASHPID"
+			echo $BASHPID >"$controller/$(name "$1")-$BASHPID/cgroup.procs"
 		done
 		exec systemd-nspawn --quiet --directory="$dir/$1" --machine="$(name "$1")" --register=no --keep-unit --boot \
 			--network-namespace-path="/run/netns/$(name "$1")" >"$dir/$1.log" 2>&1 </dev/null
 	) &
-	local nspawn=$!
+	launcher[$1]=$!
 	for _ in $(seq 300); do
-		pid[$1]=$(pgrep -P "$nspawn" -x systemd || true)
+		pid[$1]=$(pgrep -P "${launcher[$1]}" -x systemd || true)
 		if [ -n "${pid[$1]}" ] && on "$1" 'systemctl is-active --quiet multi-user.target' 2>/dev/null; then return; fi
 		sleep 0.1
 	done
 	echo "machine $1 does not start:" >&2
 	tail "$dir/$1.log" >&2
 	return 1
+}
+
+create() { # create MACHINE
+	case $1-$way in
+	n3-* | n6-*) new_debian trixie "$dir/$1" ;;
+	baker-container) new_debian bookworm "$dir/$1" podman,runc,netavark ;;
+	*) new_debian bookworm "$dir/$1" ;;
+	esac
+	connect "$1" "${host[$1]}"
+	cp "$package" deploy/haproxy.cfg "$dir/$1/root/"
+	cp -r tests/octez "$dir/$1/opt/stand-ins"
+	chmod -R go+rX "$dir/$1/opt/stand-ins"
+	echo debian >"$dir/$1/etc/hostname"
+	boot "$1"
 }
 
 on() { # on MACHINE COMMANDS
@@ -88,26 +103,16 @@ on() { # on MACHINE COMMANDS
 # Prints the first code block of step N, or fails if there is none. A step starts with a numbered heading, or with a bold
 # number in the older packages that the upgrade test installs.
 step() {
-	awk -v step="^(## |[*][*])$1[.] " '$0 ~ step { found = 1 } found && /^```$/ { exit } found && inside { print } found && /^```sh$/ { inside = 1 }' \
+	awk -v step="^(###? |[*][*])$1[.] " '$0 ~ step { found = 1 } found && /^```$/ { exit } found && inside { print } found && /^```sh$/ { inside = 1 }' \
 		"$page" | grep .
 }
 
 started=$(date +%s)
-declare -A host=([n1]=10.0.0.1 [n2]=10.0.0.2 [n3]=10.0.0.3 [baker]=10.0.0.10)
+declare -A host=([n1]=10.0.0.1 [n2]=10.0.0.2 [n3]=10.0.0.3 [n4]=10.0.0.4 [n5]=10.0.0.5 [n6]=10.0.0.6 [baker]=10.0.0.10)
 ip netns add "$(name switch)"
 ip -n "$(name switch)" link add bridge type bridge
 ip -n "$(name switch)" link set bridge up
-for machine in "${machines[@]}"; do
-	suite=bookworm
-	[ "$machine" != n3 ] || suite=trixie
-	new_debian $suite "$dir/$machine"
-	connect "$machine" "${host[$machine]}"
-	cp "$package" deploy/haproxy.cfg "$dir/$machine/root/"
-	cp -r tests/octez "$dir/$machine/opt/stand-ins"
-	chmod -R go+rX "$dir/$machine/opt/stand-ins"
-	echo debian >"$dir/$machine/etc/hostname"
-	boot "$machine"
-done
+for machine in "${machines[@]}"; do create "$machine"; done
 echo "four machines run after $(($(date +%s) - started)) s; n3 has Debian 13, the others 12"
 started=$(date +%s)
 
@@ -116,7 +121,7 @@ echo 'unencrypted:edsk3gUfUPyBSfrS9CCgmCiQsTCHGkviBDusMxDJstFtojtc1zcpsh' >"$dir
 octez=${way/firewalls/packages}
 on baker "/opt/stand-ins/install.sh ${octez/by-hand/packages} $key --rpc-addr 10.0.0.10:8732; echo 1000 >/chain/level"
 client() { on baker ". /chain/way; runuser -u \$BAKER_USER -- \$CLIENT --base-dir \$WALLET $*"; }
-on baker '. /chain/way; install -d -m 700 -o $BAKER_USER $WALLET'
+on baker '. /chain/way; [ -d $WALLET ] || install -d -m 700 -o $BAKER_USER $WALLET'
 client import secret key baker "$(cat "$dir/secret")"
 
 follow() { # follow STEP MACHINE...: prints only errors; the output is in $dir/out
@@ -161,6 +166,66 @@ shown() { # shown PATTERN: waits until the terminal of n1 shows this, and prints
 
 answer() { shown "$1" >/dev/null && echo "$2"; }
 
+container_step() { page=${page%/*}/baker-host.md step "$1"; }
+with_wallet_shell() { on baker "$(container_step 1)"$'\n'"$1"; }
+
+create_request_key() {
+	if [ "$way" = container ]; then
+		with_wallet_shell "$(container_step 2)"
+	else
+		on baker "$(shown 'quorate connect --request-key') --yes"
+	fi
+}
+
+connect_container() {
+	if with_wallet_shell "$(container_step 3)" | tee "$dir/out"; then return 1; fi
+	grep -E '^ +(install|octez-client) ' "$dir/out" | with_wallet_shell wallet_shell
+	on baker '! quorate check' | grep 'Not connected yet'
+	on baker '. /chain/way; systemctl start $BAKER'
+	url=http://10.0.0.10:6732
+}
+
+eventually() { # eventually MACHINE COMMANDS: retries for a minute
+	local deadline=$((SECONDS + 60))
+	until on "$1" "$2" >"$dir/out" 2>&1; do
+		[ $SECONDS -lt $deadline ] || { echo "\`$2\` keeps failing on $1:"; cat "$dir/out"; return 1; }
+		sleep 1
+	done
+}
+
+last_baked() { tail -n 1 "$dir/baker/chain/baked" | cut -d ' ' -f 1; }
+
+# Moves n1, n2 and n3 to new machines, without running any command on the baker host.
+replace_all_nodes() {
+	local number old new
+	for number in 1 2 3; do
+		old=n$number new=n$((number + 3))
+		machines+=("$new")
+		create "$new"
+		follow 1 "$new"
+		on "$new" "$(on n$((number % 3 + 1)) "quorate invite ${host[$old]} --yes")"
+		eventually "$new" "quorate cluster status | grep -x '1 of 3 nodes may fail now'"
+		timeout 60 sh -c "while grep -q ' ${host[$old]}:' '$dir/baker/etc/quorate/haproxy.cfg'; do sleep 1; done"
+		kill -KILL "${pid[$old]}"
+		pid[$old]=${pid[$new]} host[$old]=${host[$new]}
+	done
+	timeout 60 sh -c "until grep -qx '$(($(last_baked) + 2)) quorate' '$dir/baker/chain/baked'; do sleep 1; done"
+	echo "the load balancer has followed the cluster to three new machines"
+}
+
+reboot_baker_host() {
+	on baker 'systemctl poweroff' || true
+	timeout 120 tail --pid "${launcher[baker]}" -f /dev/null
+	# The mock chain resumes from this level.
+	echo $(($(last_baked) + 1)) >"$dir/baker/chain/level"
+	: >"$dir/baker/chain/baked"
+	boot baker
+	eventually baker 'grep -q " quorate$" /chain/baked && quorate check'
+	grep '^Connected: ' "$dir/out"
+	on baker '! grep " old$" /chain/baked'
+	echo "the baker has survived a reboot"
+}
+
 # Types what a person types on n1, and copies the line to the others.
 person() {
 	answer 'your octez-node:' 10.0.0.10
@@ -169,7 +234,7 @@ person() {
 	answer 'your baker \(' "$key"
 	answer 'Its ping URL' later
 	answer 'nothing is shown' "$(cat "$dir/secret")"
-	answer 'Its public key' "$(on baker "$(shown 'quorate connect --request-key') --yes" </dev/null)"
+	answer 'Its public key' "$(create_request_key </dev/null)"
 	answer 'after a reboot' yes
 	for machine in n2 n3; do on $machine "$(shown 'quorate join .*')" >&2 </dev/null; done
 	answer 'machines yours' yes
@@ -186,6 +251,8 @@ firewalls() {
 	for machine in "${machines[@]}"; do on "$machine" 'sed -i s/IPV6=yes/IPV6=no/ /etc/default/ufw; ufw logging off; ufw --force enable' >/dev/null; done
 	for machine in n1 n2 n3; do on $machine "$(grep '^for .* port 7101' "$page")" >/dev/null; done
 	on baker "$(grep '^for .* port 8732' "$page")" >/dev/null
+	# For the replacement nodes.
+	for machine in "${machines[@]}"; do on "$machine" 'ufw allow proto tcp from 10.0.0.4/30 to any port 7101,8732' >/dev/null; done
 	on baker "printf 'frontend mine\n bind 127.0.0.1:6732\n http-request return status 200\n' >>/etc/haproxy/haproxy.cfg
 		systemctl enable --quiet --now haproxy; sha256sum /etc/haproxy/haproxy.cfg >sum"
 	url=http://127.0.0.1:6733
@@ -212,15 +279,21 @@ with_setup() {
 		[ "$(grep -c 'ufw allow' "$dir/out")" = 1 ]
 		for machine in $some; do on "$machine" "$(grep -o 'ufw allow.*7201' "$dir/out")"; done
 	done
-	in_terminal baker "$line"
+	if [ "$way" = container ]; then connect_container; else in_terminal baker "$line"; fi
+	eventually baker 'quorate check'
 	request_secret=$(client show address quorate-requests -S | sed -n 's/^Secret Key: //p')
 	for machine in n1 n2 n3; do in_terminal $machine "$(step 5)"; done
 	on baker 'quorate check; [ ! -e sum ] || { sha256sum --check sum && curl -fsS 127.0.0.1:6732; }'
-	on baker '. /chain/way; systemctl stop $BAKER; rm /chain/seconds'
+	replace_all_nodes
 	awk '$2 == "quorate" { signed++ } NR == 1 { first = $1 } END { lost = $1 - first + 1 - signed; print lost, "of", $1 - first + 1, "levels were lost"; exit lost > 0 }' \
 		"$dir/baker/chain/baked"
+	reboot_baker_host
+	on baker '. /chain/way; systemctl stop $BAKER'
+	unused_level=$(($(last_baked) + 5))
+	on baker "echo $unused_level >/chain/level; rm /chain/seconds"
 }
 
+unused_level=1081
 if [ "$way" = by-hand ]; then by_hand; else with_setup; fi
 echo "installed after $(($(date +%s) - started)) s"
 
@@ -232,11 +305,11 @@ sign() { # sign LEVEL [ROUND]: asks for an attestation through the load balancer
 	on baker "curl -fsS -H content-type:application/json -d '\"$message\"' ${url:-http://127.0.0.1:6732}/keys/$key?authentication=$signature" |
 		grep -q '"signature":"edsig'
 }
-for _ in $(seq 50); do sign 1081 2>/dev/null && break || sleep 0.1; done
-sign 1082
+for _ in $(seq 50); do sign $unused_level 2>/dev/null && break || sleep 0.1; done
+sign $((unused_level + 1))
 echo "the baker gets signatures"
 if [ -z "$newer" ]; then
-	if signer=$(cat "$dir/secret") sign 1083 2>/dev/null; then exit 1; fi
+	if signer=$(cat "$dir/secret") sign $((unused_level + 2)) 2>/dev/null; then exit 1; fi
 	echo "nobody else does"
 fi
 
@@ -244,14 +317,14 @@ if [ "$way" = packages ]; then
 	on n2 "$(on n2 '! quorate check' | grep 'quorate key edit') --yes >/dev/null 2>&1; quorate check --all"
 	on n3 'systemctl stop quorate; echo damaged >/var/lib/quorate/identity; ! systemctl start quorate 2>/dev/null; ! quorate check' |
 		grep -x ' *quorate invite'
-	on n3 "$(on n1 'quorate invite n3 --yes')"
+	on n3 "$(on n1 "quorate invite ${host[n3]} --yes")"
 	echo "the same line has replaced a damaged node"
 fi
 on baker 'systemctl stop octez-node'
 
 # Signs one round after the other through the load balancer, until the upgrade is complete. Then signs once with each node.
 bake() {
-	local level=1083 round=0 node
+	local level=$((unused_level + 2)) round=0 node
 	while [ -e "$dir/baking" ]; do
 		sign $level $round || echo "round $round got no signature" >>"$dir/missed"
 		round=$((round + 1))
@@ -297,7 +370,7 @@ if [ -n "$newer" ]; then
 	url=http://$(awk '$1 == "bind" { print $2; exit }' "$dir/baker/etc/quorate/haproxy.cfg")
 fi
 
-level=1090
+level=$((unused_level + 9))
 kill -KILL "${pid[n1]}"
 sign $level
 echo "the baker gets signatures after a machine has failed"
