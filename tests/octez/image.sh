@@ -13,7 +13,7 @@ cat >/etc/containers/containers.conf <<-END
 	default_sysctls = []
 	default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]
 	[engine]
-	runtime = "runc"
+	runtime = "crun"
 	cgroup_manager = "cgroupfs"
 	events_logger = "file"
 	[network]

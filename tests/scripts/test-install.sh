@@ -66,8 +66,10 @@ boot() { # boot MACHINE
 			mkdir -p "$controller/$(name "$1")-$BASHPID"
 			echo $BASHPID >"$controller/$(name "$1")-$BASHPID/cgroup.procs"
 		done
+		# Podman configures its bridge through /proc/sys/net, which only affects this machine's network namespace.
+		[ "$way" != container ] || export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
 		exec systemd-nspawn --quiet --directory="$dir/$1" --machine="$(name "$1")" --register=no --keep-unit --boot \
-			--network-namespace-path="/run/netns/$(name "$1")" >"$dir/$1.log" 2>&1 </dev/null
+			--capability=CAP_NET_ADMIN --network-namespace-path="/run/netns/$(name "$1")" >"$dir/$1.log" 2>&1 </dev/null
 	) &
 	launcher[$1]=$!
 	for _ in $(seq 300); do
@@ -83,7 +85,7 @@ boot() { # boot MACHINE
 create() { # create MACHINE
 	case $1-$way in
 	n3-* | n6-*) new_debian trixie "$dir/$1" ;;
-	baker-container) new_debian bookworm "$dir/$1" podman,runc,netavark ;;
+	baker-container) new_debian bookworm "$dir/$1" podman,crun,netavark ;;
 	*) new_debian bookworm "$dir/$1" ;;
 	esac
 	connect "$1" "${host[$1]}"
