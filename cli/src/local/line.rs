@@ -15,10 +15,16 @@ pub(crate) struct Line(Vec<String>);
 impl Line {
     /// Creates a command that runs as a user. So root runs no program of another user, and writes no file of one.
     pub(crate) fn of<'a>(user: Uid, words: impl IntoIterator<Item = &'a str>) -> Self {
-        let name = account(user).map_or_else(|| user.to_string(), |it| it.name);
-        let runuser =
-            ["runuser", "-u", &name, "--"].into_iter().filter(|_| user != Uid::effective()).map(str::to_owned);
-        Self(runuser.chain(words.into_iter().map(str::to_owned)).collect())
+        let mut line = match account(user) {
+            _ if user == Uid::effective() => Vec::new(),
+            Some(account) => ["runuser", "-u", &account.name, "--"].map(str::to_owned).into(),
+            // `runuser` needs an account, which the owner of a container's volume often lacks.
+            None => {
+                ["setpriv", &format!("--reuid={user}"), "--regid=65534", "--clear-groups"].map(str::to_owned).into()
+            }
+        };
+        line.extend(words.into_iter().map(str::to_owned));
+        Self(line)
     }
 
     pub(crate) fn run(&self) -> Result<String, ExitError> {

@@ -29,7 +29,7 @@ const STOPS_TOO: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesSto
 /// # Errors
 /// Returns an explanation in full sentences if no command is known to stop this program alone.
 pub(crate) fn stop_command(program: &Program) -> Result<Line, String> {
-    let Some(service) = &program.service else {
+    let Some(service) = program.service.as_ref().filter(|_| program.container.is_none()) else {
         return match program.pid {
             Some(pid) if program.container.is_none() => Ok(Line::of(Uid::effective(), ["kill", &pid.to_string()])),
             _ if program.is_baker => Err("It runs in a container, which you must stop and start yourself.".to_owned()),
