@@ -131,7 +131,7 @@ fn a_recovered_cluster_takes_over_the_load_balancer_only_through_connect() {
     site.refuses(5, "connect 10.0.0.2 --base-dir wallet", "It will ask 10.0.0.2:6732 instead");
     site.script(5, "connect 10.0.0.2 --base-dir wallet --yes").unwrap();
     wait_until(&site, "grep 'following n2' follow.log");
-    assert!(site.signs(10, 8_012_400));
+    site.sh(5, "curl --noproxy '*' -fsi http://10.0.0.10:6732/keys/$BAKER | grep 'x-quorate-node: n2'").unwrap();
 }
 
 #[test]
