@@ -22,11 +22,12 @@ END
 printf '[storage]\ndriver = "vfs"\ngraphroot = "/var/lib/containers"\nrunroot = "/run/containers"\n' >/etc/containers/storage.conf
 
 root=$(mktemp -d)
-programs='/bin/sh /usr/bin/install /usr/bin/openssl /usr/bin/python3'
-libraries=$(ldd $programs /usr/lib/python3.*/lib-dynload/*.so | grep -oP '/\S+(?= \()' | sort -u)
-cp -rL --parents $programs $libraries /usr/lib/python3.* "$here" "$root"
+uid=$1
+set -- /bin/sh /usr/bin/install /usr/bin/openssl /usr/bin/python3
+ldd "$@" /usr/lib/python3.*/lib-dynload/*.so | grep -oP '/\S+(?= \()' | sort -u | xargs cp -L --parents -t "$root"
+cp -rL --parents "$@" /usr/lib/python3.* "$here" "$root"
 for name in client baker; do ln -s "$here/main.py" "$root/usr/bin/octez-$name"; done
 chmod 755 "$root"
 mkdir -m 1777 "$root/tmp"
-tar -C "$root" -c . | podman import --quiet --change "USER $1" - localhost/octez >/dev/null
+tar -C "$root" -c . | podman import --quiet --change "USER $uid" - localhost/octez >/dev/null
 rm -r "$root"
