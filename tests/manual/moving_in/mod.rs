@@ -14,7 +14,7 @@ const WALLET: &str = "var/tezos/.tezos-client";
 
 /// Returns the first block of `docs/migrate.md` after these words.
 fn step(words: &str) -> &'static str {
-    block_after(include_str!("../../docs/migrate.md"), words)
+    block_after(include_str!("../../../docs/migrate.md"), words)
 }
 
 /// Creates a key. Returns its hash too.
@@ -141,7 +141,7 @@ async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
     bakery.start("packages", &hash).await;
     prepare(&bakery, &format!("KEY={hash} OLD=$WALLET OLD_URL="));
     finish(&bakery);
-    let page = include_str!("../../docs/funds.md");
+    let page = include_str!("../../../docs/funds.md");
     bakery.paste(&format!("{}KEY={hash} PAYOUTS={other} YES=--yes", block_after(page, "## Manager operations")));
     for (allow, then) in [("## Vote and stake", "run whichever"), ("## Pay rewards", "send the funds")] {
         bakery.refuses(block_after(page, then), "quorate key edit");
@@ -159,7 +159,7 @@ async fn a_baker_with_local_keys_moves_in_votes_and_back_r42() {
 
 /// Follows `docs/new-keys.md`. Until the new keys are active, `signer` signs.
 fn rotate(bakery: &Bakery, new: &[(&str, SecretKey); 2], options: &str, signer: &str) {
-    let page = include_str!("../../docs/new-keys.md");
+    let page = include_str!("../../../docs/new-keys.md");
     bakery.paste(block_after(page, "### 1. Generate"));
     let rotate = block_after(page, "### 2. Enroll").trim();
     let output = bakery.paste(&format!("{rotate} --baker $(cat /chain/baker) --yes {options}"));
