@@ -34,7 +34,6 @@ fn facts() -> Facts {
 const NODE_ENTRY: EntryId = EntryId { term: 2, index: 9 };
 const CHECKER_ENTRY: Entry = Entry { term: 2, index: 9 };
 
-#[expect(clippy::too_many_lines, reason = "one row for each event")]
 fn examples(facts: &Facts) -> Vec<Example<'_>> {
     let node = NODE;
     let (key, bytes) = (facts.key.to_string(), hex::encode(MESSAGE));

@@ -8,7 +8,7 @@
 //!
 //! **Invariant:** it verifies every signature and public key with the requested key before it returns it.
 
-#![warn(clippy::missing_errors_doc)]
+#![warn(missing_docs, clippy::missing_errors_doc)]
 
 mod endpoint;
 mod error;

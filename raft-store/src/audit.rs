@@ -30,7 +30,6 @@ pub trait AuditSink: Debug + Send + Sync {
 /// auditor needs them to prove what was signed.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the other fields have clear names")]
 pub enum AuditEvent<'a> {
     /// A node that belongs to a cluster has opened its data directory.
     Boot {

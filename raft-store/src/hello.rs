@@ -95,7 +95,6 @@ pub struct PeerRecord {
 /// **Invariant:** a lower *committed* id is no reason for distrust, because it is not fsynced. A
 /// durable log that ends before an earlier *committed* id is one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the error texts describe the fields")]
 pub enum PeerCheckError {
     /// The peer has another key.
     #[error("the fingerprint is {now}, it was {before}: a new node has this id")]

@@ -40,7 +40,6 @@ pub struct RollbackGuard {
 
 /// What a database lost.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the error texts describe the fields")]
 pub enum RollbackError {
     /// A later vote.
     #[error("its vote is {now}, and the guard has {guard}")]

@@ -4,6 +4,8 @@
 //!
 //! **Invariant:** this crate knows no disk, network, clock or runtime.
 
+#![warn(missing_docs)]
+
 mod apply;
 pub mod command;
 pub mod log_format;

@@ -61,7 +61,6 @@ pub struct Drill {
 /// What a part of a node reports.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case", tag = "fault")]
-#[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Fault {
     /// The setting with this name has no effect.
     Setting { name: String, error: String },

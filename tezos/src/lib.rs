@@ -4,7 +4,7 @@
 //! result. The only exceptions are [`SecretKey::generate`], [`SecretKey::encrypt`] and
 //! [`Sharing::split`], which use random numbers of the system.
 
-#![warn(clippy::missing_errors_doc)]
+#![warn(missing_docs, clippy::missing_errors_doc)]
 
 pub mod authentication;
 mod base58;

@@ -30,7 +30,6 @@ impl HistoryRecorder {
 }
 
 impl AuditSink for HistoryRecorder {
-    #[expect(clippy::too_many_lines, reason = "one arm for each event")]
     fn emit(&self, node: u64, event: AuditEvent<'_>) {
         let environment = self.environment.upgrade();
         let Some(environment) = environment.filter(|_| self.process.is_alive()) else {

@@ -119,7 +119,6 @@ fn start(file: &Path) -> Result<(), ExitError> {
     result
 }
 
-#[expect(clippy::too_many_lines, reason = "the parts of a node, in the order in which they start")]
 async fn run(
     config: Config,
     hangup: Signal,

@@ -67,7 +67,6 @@ pub enum Response {
 
 /// The form of an [`AppendEntriesResponse`].
 #[derive(Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants have the names of openraft")]
 pub enum AppendResponseForm {
     Success,
     PartialSuccess(Option<Form<LogId>>),
@@ -77,7 +76,6 @@ pub enum AppendResponseForm {
 
 /// The form of a [`TransferLeaderResponse`]. The pairs are the expected and the actual value.
 #[derive(Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants have the names of openraft")]
 pub enum TransferResponseForm {
     Ok,
     VoteChanged(Form<Vote>, Form<Vote>),
@@ -86,7 +84,6 @@ pub enum TransferResponseForm {
 
 /// The form of a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants are those of `Request`")]
 pub enum RequestForm {
     Append(Form<AppendEntriesRequest<Types>>),
     Vote(Form<VoteRequest<Types>>),
@@ -97,7 +94,6 @@ pub enum RequestForm {
 
 /// The form of a [`Response`].
 #[derive(Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants are those of `Response`")]
 pub enum ResponseForm {
     Append(AppendResponseForm),
     Vote(Form<VoteResponse<Types>>),

@@ -23,7 +23,6 @@ const MUST_NOT_SIGN: &str = "this node must not sign. Never copy a data director
 
 /// A data directory that cannot be created or opened.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the error texts describe the fields")]
 pub enum DataDirError {
     /// The directory is missing or empty.
     #[error("{0}: no node here; check that its disk is mounted, or run `quorate init` for a new node")]

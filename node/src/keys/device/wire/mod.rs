@@ -44,7 +44,6 @@ pub enum WireError {
     Silent(String),
     /// The answer is an error or makes no sense. Only HTTP has a status.
     #[error("{}{text}", status.map(|status| format!("{status}: ")).unwrap_or_default())]
-    #[expect(missing_docs, reason = "the variant describes its fields")]
     Refused { status: Option<u16>, text: String },
 }
 

@@ -201,7 +201,6 @@ fn by_watermark() -> Vec<(Reply, u16, &'static str, &'static str)> {
     ]
 }
 
-#[expect(clippy::too_many_lines, reason = "one row for each text")]
 fn failures() -> Vec<(Reply, u16, &'static str, &'static str)> {
     vec![
         (
